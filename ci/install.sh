@@ -33,6 +33,7 @@ need ip iproute2
 need nft nftables
 need setpriv util-linux
 if [ "$form" != ci ]; then
+    [ -d /usr/include/fuse3 ] || missing+=(libfuse3-dev)
     need fincore util-linux-extra
     need zstd zstd
     need xz xz-utils

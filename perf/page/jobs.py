@@ -1,6 +1,7 @@
 """The benchmarks with real clients, with their aims and tables."""
 
 from statistics import median
+from typing import Any
 
 from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table, winner
 
@@ -8,6 +9,7 @@ from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table,
 Cases = dict[str, list[float]]
 
 PASSTHROUGH_TO_PEER_MAX = 0.1
+FIRST_EPOCH_TO_DIRECT_MAX, LATER_EPOCH_TO_LOCAL_MAX = 1.1, 1.25
 MOUNT_PEERS = ["s3fs", "s3fs, cached", "rclone", "rclone, cached"]
 
 
@@ -61,8 +63,28 @@ def mount(costs: Cases) -> Figure:
     return Figure(text, "CPU time per small file in the second epoch, in µs (less is better)", bars)
 
 
+def staging(result: dict[str, Any]) -> Figure:
+    """A job has the seconds of its start, and of each epoch. A copy has its seconds."""
+    def line(name: str, job: list[float], copy: float, sent: float, verdict: str = "") -> list[str]:
+        return [name, *map(number, [copy + job[0], job[1], max(job[2:]), copy + sum(job), sent]), verdict]
+
+    local, lines, later = result["local"], [], []
+    for origin, tools in ("directory", ["cp -r"]), ("bucket", ["aws s3 sync", "s5cmd"]):
+        own, totals = result[origin], {tool: result[tool] + sum(local) for tool in tools}
+        lines.append(line(f"{origin}: Weir", own, 0, result[f"{origin} sent"] / result["bytes"], winner(sum(own), totals)))
+        lines += [line(f"{origin}: `{tool}`", local, result[tool], 4) for tool in tools]
+        ratio = sum(own[2:]) / sum(local[2:])
+        later.append(f"{number(ratio)} times for the {origin} (aim {at_most(LATER_EPOCH_TO_LOCAL_MAX, ratio)})")
+    first = result["directory"][1] / result["direct"][1]
+    text = table(["origin: way", "start, s", "first epoch, s", "slowest later one, s", "total, s", "copies sent", "result"], lines)
+    return Figure(f"{text}\n\nThe first epoch takes {number(first)} times as long as directly on the directory "
+                  f"(aim {at_most(FIRST_EPOCH_TO_DIRECT_MAX, first)}). Beside a local copy, later epochs take {' and '.join(later)}.")
+
+
 BENCHMARKS = [
     Benchmark("origin", "pytest perf/figures/origin_figures.py", origin, ["torch", "obstore", "runai-model-streamer", "s3torchconnector"]),
+    Benchmark("staging", "pytest perf/figures/staging_figures.py --timeout 0", staging, ["torch", "torchvision", "AWS CLI", "s5cmd"],
+              memory_gib=12, seconds_max=2400),
     Benchmark("loaders", "pytest perf/figures/loader_figures.py", loaders,
               ["weir", "torch", "pillow", "aistore", "s3torchconnector", "webdataset", "litdata"]),
     Benchmark("mount", "pytest perf/figures/mount_figures.py", mount, ["s3fs", "rclone"]),

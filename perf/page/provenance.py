@@ -17,6 +17,8 @@ PROGRAMS = {
     "Traffic Server": "traffic_server --version",
     "s3fs": "s3fs --version",
     "rclone": "rclone version",
+    "AWS CLI": "aws --version",
+    "s5cmd": "s5cmd version",
     "DuckDB": "duckdb --version",
     "MinIO": '"${MINIO:-minio}" --version',
     "AIStore": 'test -x "${AIS_NODE:?}" && git -C "${AIS_SOURCE:?}" rev-parse --short=9 HEAD',

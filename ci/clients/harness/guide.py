@@ -26,6 +26,7 @@ SECTIONS = {
     "test_activity": ("troubleshooting", None),
     "test_server": ("minio", None),
     "test_run_programs": ("run", ["On a laptop or workstation", "In a container"]),
+    "test_directories": ("run", ["Directories and mounts", "Warm-up"]),
     "test_run_slurm": ("run", ["Under Slurm or torchrun"]),
     # These are in ci/xtask/rigs.
     "test_install": ("kubernetes", ["Installation", "Reading from a pod"]),

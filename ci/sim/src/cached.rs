@@ -258,7 +258,17 @@ impl Owner for RemoteKey<'_> {
     fn place(&self) -> (&Cache, Name<'_>, Demand) {
         let (Place { shard, view, key }, bid) = (self.place, self.bid);
         let (lease, (bucket, name), digest) = (shard.raft.lease(), key, digest(key));
-        let name = Name { view, lease, bucket, bid, name, digest, version: None, stands_in: self.stands_in };
+        let name = Name {
+            view,
+            lease,
+            bucket,
+            bid,
+            name,
+            digest,
+            version: None,
+            stands_in: self.stands_in,
+            run: None,
+        };
         (&shard.cache, name, self.demand)
     }
 

@@ -1,5 +1,5 @@
 //! `ais://bucket/object`, `s3://bucket/object`, `ais://@uuid#namespace/bucket/object`: the names that users write.
-//! `hf://`, `hdfs://`, `ht://` and the URLs of web servers are short for names of the form `ais://@ALIAS/...`.
+//! `hf://`, `hdfs://`, `dir://`, `ht://` and the URLs of web servers are short for names of the form `ais://@ALIAS/...`.
 
 use std::str::FromStr;
 

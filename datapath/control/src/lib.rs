@@ -37,6 +37,7 @@ mod usage_copies;
 mod users;
 mod vitals;
 
+pub use cache::longest_waits;
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 pub use config::{ControlConfig, Login, PeersConfig};
 pub use handle::ControlHandle;

@@ -363,6 +363,10 @@ impl Host for NodeBackend {
         Ok(mounts::all(&self.disks.now(), &self.labels.lock()))
     }
 
+    fn directories(&self) -> Vec<weir_types::BucketName> {
+        self.origins.directories()
+    }
+
     fn remote_providers(&self) -> Vec<Provider> {
         Provider::CLOUDS.into_iter().filter(|cloud| self.origins.serves(*cloud)).collect()
     }

@@ -255,6 +255,18 @@ impl NodeConfig {
             own.iter().any(|own| own.overlaps(&location))
         };
         self.check_promote_dirs(&is_own)?;
+        // The check reads no path of the origin, whose server may hang.
+        let own_dirs =
+            || self.mountpaths.iter().chain([&self.dir]).filter_map(|dir| std::path::absolute(dir).ok());
+        let shows_own = |path: &Path| own_dirs().any(|own| own.starts_with(path) || path.starts_with(own));
+        if let Some(path) =
+            self.origins.iter().filter_map(OriginConfig::directory).find(|path| shows_own(path))
+        {
+            return bad(
+                "origins, endpoint",
+                format!("{}; expected a directory without the node's own files", path.display()),
+            );
+        }
         self.etl.check(&is_own).or_else(|(place, got)| bad(place, got))?;
         if self.mountpaths.iter().enumerate().any(|(i, p)| self.mountpaths[..i].contains(p)) {
             return bad("mountpaths", "one directory twice".into());

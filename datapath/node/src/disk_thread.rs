@@ -508,6 +508,9 @@ impl DiskManager {
         options.extent_index_bytes_max = self.extent_index_share;
         options.keeps_uploads = self.config.keeps_uploads;
         options.allowance.clone_from(&self.config.allowance);
+        if options.allowance.is_some() {
+            options.journal_bytes = crate::job::JOURNAL_BYTES;
+        }
         (options.clock, options.epoch_min) = (self.clock.clone(), epoch);
         let started = CommitterThread::start(CommitterConfig {
             attach: self.registry.expect(path, &self.config.cluster, &self.config.node),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use weir_agreement::{Command, ControlError, MemberConfig};
 use weir_auth::AuthParity;
-use weir_cluster::{CacheChange, DefaultTtl, NetInfo, NodeId};
+use weir_cluster::{NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
 use weir_disks::{Admission, Walkers};
 use weir_etl::Transformers;
@@ -20,7 +20,7 @@ use weir_ring::{mailbox, sys};
 use weir_shard::object::replicas::ReplicaPort;
 use weir_shard::records::Recorder;
 use weir_shard::{Drain, Identity, Loads, PromoteDirs, ShardConfig, ShardMetrics, Shared};
-use weir_store::BootId;
+use weir_store::{Allowance, BootId};
 use weir_threads::Place;
 use weir_types::limits;
 
@@ -73,7 +73,7 @@ pub struct Node {
     _certificates: Option<Certificates>,
     _issuers: Option<Issuers>,
     _audit: Option<AuditWriter>,
-    _recount: Option<Recount>,
+    recount: Option<Recount>,
     usage: UsageThread,
     stop_signals: StopSignals,
     _locks: ProcessLocks,
@@ -135,7 +135,7 @@ impl Node {
         let closed = Admission::until_heeded();
         let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
         let job_disk = config.job.zip(config.mountpaths.first());
-        let allowance = job_disk.map(|(job, disk)| job::allowance(job, disk));
+        let allowance = config.job.map(|job| Arc::new(Allowance::new(job.bytes, job.used)));
         let disk_manager_config = DiskManagerConfig {
             dir: config.dir.clone(),
             cluster: config.job.map_or(identity.cluster.as_str(), |_| job::DISK_CLUSTER).to_owned(),
@@ -220,7 +220,8 @@ impl Node {
         let gate = issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?;
         let gate = gate.with_proxies(config.auth.trusted_proxies.clone());
         let gate = gate.with_parity(peers.as_ref().map(|peers| peers.parity.clone()).unwrap_or_default());
-        let gate = gate.hiding_other_nodes(config.job.is_some() && config.intra_control.is_some());
+        // A run's clients must stay at its own port.
+        let gate = gate.hiding_other_nodes(config.job.is_some());
         control_config.gate = gate.clone();
         control_config.fingerprints = crate::fingerprints::of(&config)?;
         let control = Control::start(control_config, Arc::new(backend)).map_err(control_error)?;
@@ -291,7 +292,7 @@ impl Node {
             _certificates: certificates,
             _issuers: issuers,
             _audit: audit,
-            _recount: recount,
+            recount,
             usage,
             stop_signals,
             _locks: locks,
@@ -338,15 +339,16 @@ impl Node {
         self.control.in_service()
     }
 
-    /// Sets the cluster's default TTL, if one is given, and changes its cache rules. Their buckets need not exist.
-    pub fn set_cache_rules(
-        &self,
-        default_ttl: Option<Duration>,
-        changes: impl Iterator<Item = CacheChange>,
-    ) -> Result<(), ControlError> {
-        let default = default_ttl.map(|ttl| Command::SetMaxAge(DefaultTtl::chosen(Some(ttl))));
-        let mut commands = default.into_iter().chain(changes.map(|change| Command::Cache(Box::new(change))));
-        commands.try_for_each(|command| futures_executor::block_on(self.control.propose(command)).map(drop))
+    pub(crate) fn shared(&self) -> &Shared {
+        self.shared.as_ref().expect("only a stop takes it")
+    }
+
+    pub(crate) fn allowance(&self) -> Option<&Allowance> {
+        self.recount.as_ref().map(|recount| &*recount.allowance)
+    }
+
+    pub(crate) fn propose(&self, command: Command) -> Result<(), ControlError> {
+        futures_executor::block_on(self.control.propose(command)).map(drop)
     }
 
     /// Has a standalone node of this process answer the clients while this one has no lease.

@@ -7,6 +7,7 @@ use weir_types::{Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsP
 
 use crate::azure::Azure;
 use crate::cluster::Cluster;
+use crate::directory::{Directories, Root};
 use crate::gcs::Gcs;
 use crate::hdfs::Hdfs;
 use crate::hub::Hub;
@@ -165,7 +166,7 @@ impl<S: Writes> Kind for Arc<Routes<S>> {
     }
 }
 
-/// Creates the shared state for a kind of origin. Returns `None` for S3, which has a client of its own.
+/// Creates the shared state for a kind of origin. Returns `None` for S3 and directories, which have clients of their own.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn Kind>>, OriginError> {
     fn of<S: Writes>(routes: Result<Routes<S>, OriginError>) -> Result<Option<Box<dyn Kind>>, OriginError> {
@@ -174,7 +175,7 @@ fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn 
     match kind {
         OriginKind::Cloud(Provider::Gcp) => of(Routes::new(origins, Gcs::new)),
         OriginKind::Cloud(Provider::Azure) => of(Routes::new(origins, Azure::new)),
-        OriginKind::Cloud(Provider::Aws | Provider::Oci | Provider::Ais) => Ok(None),
+        OriginKind::Cloud(Provider::Aws | Provider::Oci | Provider::Ais) | OriginKind::Directory => Ok(None),
         OriginKind::Cluster => of(Routes::new(origins, Cluster::new)),
         OriginKind::Web => of(Routes::new(origins, WebServer::new)),
         OriginKind::Hub => of(Routes::new(origins, Hub::new)),
@@ -186,6 +187,7 @@ fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn 
 pub(crate) struct Kinds {
     s3: Arc<Core>,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) directories: Arc<Directories>,
     others: BTreeMap<OriginKind, Box<dyn Kind>>,
 }
 
@@ -195,6 +197,7 @@ impl Kinds {
         for origin in &config.origins {
             by_kind.entry(origin.kind).or_default().push(origin.clone());
         }
+        let paths = by_kind.remove(&OriginKind::Directory).unwrap_or_default();
         let (mut s3, mut others) = (Vec::new(), BTreeMap::new());
         for (kind, origins) in by_kind {
             match service(kind, &origins)? {
@@ -203,13 +206,15 @@ impl Kinds {
             }
         }
         let shared = Arc::new(Shared::new(config, threads));
-        Ok(Self { s3: Arc::new(Core::new(shared.clone(), &s3)?), shared, others })
+        let directories = Arc::new(Directories::new(shared.clone(), &paths)?);
+        Ok(Self { s3: Arc::new(Core::new(shared.clone(), &s3)?), shared, directories, others })
     }
 
     /// Checks the configuration of one origin.
     pub(crate) fn check(config: &OriginConfig) -> Result<(), OriginError> {
         match service(config.kind, std::slice::from_ref(config))? {
             Some(_) => Ok(()),
+            None if config.kind == OriginKind::Directory => Root::name_of(config).map(drop),
             None => {
                 crate::endpoint::Endpoint::new(config).and_then(|_| crate::s3::queue_of(config)).map(drop)
             }
@@ -217,7 +222,10 @@ impl Kinds {
     }
 
     pub(crate) fn serves(&self, kind: OriginKind) -> bool {
-        self.others.contains_key(&kind) || self.s3.serves(kind.provider())
+        match kind {
+            OriginKind::Directory => self.directories.has_any(),
+            _ => self.others.contains_key(&kind) || self.s3.serves(kind.provider()),
+        }
     }
 
     /// The cluster at this URL.
@@ -255,6 +263,7 @@ impl Clients {
     pub(crate) fn new(kinds: &Kinds) -> Result<Self, OriginError> {
         let web = Arc::new(Web::new(kinds.shared.clone()));
         let others = kinds.others.iter().map(|(kind, service)| (*kind, service.client(web.clone())));
+        let others = others.chain([(OriginKind::Directory, kinds.directories.clone() as Arc<dyn Backend>)]);
         Ok(Self { s3: Arc::new(Client::new(kinds.s3.clone())?), others: others.collect(), web })
     }
 

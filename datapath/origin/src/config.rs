@@ -74,7 +74,7 @@ pub struct OriginConfig {
     /// Its kind. `aws` stands for all S3-compatible endpoints.
     pub kind: OriginKind,
     /// URL: `http://host[:port]` or `https://host[:port]`, optionally with a path that precedes the bucket.
-    /// Empty means the provider's public endpoint.
+    /// Empty means the provider's public endpoint. A directory has its absolute path.
     pub endpoint: String,
     /// Region for signatures. Empty means the region in the name of an AWS endpoint, that of the profile, or
     /// `us-east-1`.
@@ -99,7 +99,7 @@ pub struct OriginConfig {
     /// Google Cloud project: its buckets are listed, and it pays if `requester_pays` is set. If it is empty, the
     /// environment or the credentials may name one.
     pub project: String,
-    /// For a web server: the name of the bucket with the files below `endpoint`. It may be empty.
+    /// For a web server or a directory: the name of the bucket with the files below `endpoint`. It may be empty.
     pub bucket: String,
     /// For S3: the URL of the SQS queue with the events of its buckets. It may be empty.
     pub events: String,

@@ -124,6 +124,17 @@ impl OriginsHandle {
         Provider::CLOUDS.into_iter().any(|cloud| self.serves(cloud))
     }
 
+    /// The buckets that are directories. Their file servers are not asked.
+    pub fn directories(&self) -> Vec<weir_types::BucketName> {
+        self.shared.kinds.directories.names()
+    }
+
+    /// Serves one more directory, under its default name.
+    pub fn add_directory(&self, path: &std::path::Path) -> Result<(), OriginError> {
+        let name = weir_types::directory_name(path.as_os_str().as_encoded_bytes());
+        self.shared.kinds.directories.add(name, path)
+    }
+
     /// The cluster map, in JSON, of the Weir or AIS cluster at this URL.
     pub fn cluster_map(&self, url: &str) -> Call<Vec<u8>> {
         let cluster = self.shared.kinds.cluster(url);

@@ -17,6 +17,7 @@ mod call;
 mod clock;
 mod cluster;
 mod config;
+mod directory;
 mod download;
 mod endpoint;
 mod error;

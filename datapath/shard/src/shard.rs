@@ -116,12 +116,14 @@ pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 /// A new connection on its way to the shard that will serve it.
 ///
-/// The bytes are those that another node has read from it, if that node has handed it over for one request.
+/// The bytes are those that another node has read from it, if that node has handed it over for one request. The number is the
+/// ID of its run.
 pub struct NewConnection(
     pub(crate) Fd,
     pub(crate) Option<SocketAddr>,
     pub(crate) Side,
     pub(crate) Option<Box<[u8]>>,
+    pub(crate) u64,
 );
 
 /// A message to a shard.
@@ -321,7 +323,13 @@ fn loopback(shared: Arc<Shared>) -> Loopback {
     let serve = move |sock| {
         if let Some(to) = shared.loads.assign(limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX, None)
             && shared.inbound[to]
-                .send(Inbound::Connection(NewConnection(sock, None, Side::Peers, None)))
+                .send(Inbound::Connection(NewConnection(
+                    sock,
+                    None,
+                    Side::Peers,
+                    None,
+                    weir_cache::DEFAULT_RUN,
+                )))
                 .is_err()
         {
             shared.loads.release(to);

@@ -15,6 +15,7 @@ use crate::guard::CacheGuard;
 use crate::injected::{Bug, injected};
 use crate::migrate::Migrations;
 use crate::outages::Outages;
+use crate::runs::{Run, Runs};
 use crate::sizes::Sizes;
 use crate::spans::Spans;
 use crate::waits::WaitTally;
@@ -68,6 +69,8 @@ pub struct Name<'n> {
     pub version: Option<&'n str>,
     /// Whether this process acts for an owner that is away, or has no usable disk. It may remember nothing then.
     pub stands_in: bool,
+    /// Under `weir run`, the program that reads.
+    pub run: Option<&'n Run>,
 }
 
 /// The knowledge of one process about origins. All its threads share it.
@@ -85,6 +88,7 @@ pub struct Cache {
     pub(crate) spans: Spans,
     revalidations: CacheTally,
     waits: WaitTally,
+    runs: Runs,
 }
 
 /// A time in which this process has run with one cluster map, and without losing its lease. Outside of it, other
@@ -119,6 +123,7 @@ impl Cache {
             spans,
             revalidations,
             waits: WaitTally::default(),
+            runs: Runs::default(),
         }
     }
 
@@ -164,6 +169,12 @@ impl Cache {
     /// The time that hits have waited for those requests.
     pub fn waits(&self) -> &WaitTally {
         &self.waits
+    }
+
+    /// The programs of `weir run` that use this process.
+    #[inline]
+    pub fn runs(&self) -> &Runs {
+        &self.runs
     }
 
     /// The beginning of the present term, or a later time.

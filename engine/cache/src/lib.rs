@@ -15,6 +15,7 @@
 //! | `back` | the steps of a write that the origin gets later |
 //! | `migrate` | the steps by which a cached object follows its key to a new owner |
 //! | `rule` | how young the knowledge about a name must be for a request |
+//! | `runs` | the TTLs of each program under `weir run` |
 //! | `version` | tells the versions of an object apart |
 //! | `guard` | the requests to the origin that are in progress, and which of them may leave a copy |
 //! | `signs` | when the owner last saw a sign that a name has changed |
@@ -47,6 +48,7 @@ mod outages;
 pub mod read;
 pub mod resolve;
 mod rule;
+mod runs;
 mod signs;
 mod sizes;
 pub mod spans;
@@ -64,5 +66,6 @@ pub use injected::{Bug, inject, injected};
 pub use order::{Attempt, Client, SendPermit, Withheld, is_sender};
 pub use read::{Owner, Proof, Question, Said};
 pub use rule::{Demand, Want};
+pub use runs::{DEFAULT_RUN, Run, Runs};
 pub use through::{Answer, Next, WriteThrough};
 pub use waits::WaitTally;

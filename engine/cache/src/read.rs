@@ -82,6 +82,8 @@ pub struct Proof {
     view: u64,
     lease_resumed: u64,
     signs: u64,
+    /// The [class](crate::Run::class) of the run whose rules it has passed.
+    class: u64,
     until: Moment,
     /// When the knowledge about the copy is too old. From `until` on, reads look for newer knowledge.
     ends: Moment,
@@ -102,8 +104,15 @@ impl Proof {
     #[inline]
     fn reaches(&self, end: Moment, cache: &Cache, name: Name<'_>) -> bool {
         let now = (name.view.index, name.lease.resumed(), cache.guard.signs().count(name.digest));
-        (self.view, self.lease_resumed, self.signs) == now && (end == Moment::MAX || cache.now() < end)
+        (self.view, self.lease_resumed, self.signs) == now
+            && self.class == class_of(name)
+            && (end == Moment::MAX || cache.now() < end)
     }
+}
+
+#[inline]
+fn class_of(name: Name<'_>) -> u64 {
+    name.run.map_or(0, |run| run.class)
 }
 
 /// Why a copy cannot be served as it is.
@@ -130,7 +139,13 @@ impl Due {
 pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Result<Proof, Due> {
     let (rule, signs, came) = (Rule::of_read(name, demand.want), cache.guard.signs(), demand.came);
     let (view, lease_resumed) = (name.view.index, name.lease.resumed());
-    let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
+    let proof = Proof {
+        view,
+        lease_resumed,
+        signs: signs.count(name.digest),
+        class: class_of(name),
+        ..Proof::default()
+    };
     let mut need = rule.need(demand, copy);
     let lacks_lease = cache.lacks_lease(name, came);
     if lacks_lease {
@@ -142,7 +157,8 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         need.unasked = came;
     }
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
-    let term = if age.is_some() || rule.has_other_owners { cache.term_began(name).min(came) } else { 0 };
+    let began = || cache.term_began(name).max(name.run.map_or(0, |run| run.began)).min(came);
+    let term = if age.is_some() || rule.has_other_owners { began() } else { 0 };
     if rule.has_other_owners {
         need.in_outage = need.in_outage.max(term);
     }
@@ -517,9 +533,9 @@ impl Question {
             let is_long = matches!(rule.age, Age::Max(age) if age >= RECORDED_AGE_SECONDS_MIN * SECOND && owner.is_worth_a_stamp(&copy, age));
             let is_recent =
                 self.asked() < version::stamp_of(&copy).saturating_add(RECORDED_AGE_SECONDS_MIN * SECOND / 2);
-            let ends_bypass =
-                version::stamp_of(&copy) < rule.outdated_until && rule.outdated_until <= self.asked();
-            let stamp = (is_long && !is_recent || ends_bypass).then_some(self.asked());
+            let outdated_until = Rule::of_read(name, demand.want).outdated_until;
+            let was_outdated = version::stamp_of(&copy) < outdated_until && outdated_until <= self.asked();
+            let stamp = (is_long && !is_recent || was_outdated).then_some(self.asked());
             return owner.amend(&copy, there, stamp).await;
         }
         // As in AIS, such a request leaves a copy whose object is gone. With a greatest age, the next read removes it.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `latest-ver`, the source of a write to an origin, `versioning.validate_warm_get`, a `max_age` of 0, a pointer file without a `max_age` | after the request came |
 //! | a write may have [bypassed](crate::bypass) this target | after that write, or after the request came |
+//! | the cache of `weir run` has had other credentials | after their change |
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
 //! | a HEAD of a partial or large object that has a `max_age` | after the request came |
@@ -134,10 +135,15 @@ pub(crate) struct Need {
 impl Rule {
     pub(crate) fn of(name: Name<'_>) -> Self {
         let Name { view, bucket, .. } = name;
-        let (policy, ttl) = (view.cache.of(bucket, name.name.as_str()), view.cache.metadata_ttl(bucket));
+        let (mut policy, ttl) = (view.cache.of(bucket, name.name.as_str()), view.cache.metadata_ttl(bucket));
+        let mut default_ttl = view.cache.default_max_age();
+        if let Some(run) = name.run {
+            policy.max_age = run.rules.of(bucket, name.name.as_str()).max_age;
+            default_ttl = run.rules.default_max_age();
+        }
         let versioning = view.bmd.get(bucket).map(|info| &info.props.versioning);
         let follows_origin = versioning.is_some_and(|versioning| versioning.follows_origin());
-        let usual = if is_of_commit(name) { Some(IMMUTABLE) } else { view.cache.default_max_age() };
+        let usual = if is_of_commit(name) { Some(IMMUTABLE) } else { default_ttl };
         let is_pointer = usual != Some(IMMUTABLE) && is_pointer_file(name.name.as_str());
         let of_key = policy.max_age.or(is_pointer.then_some(Duration::ZERO));
         let age = match of_key.or(usual) {
@@ -151,7 +157,7 @@ impl Rule {
             true => policy.max_age.or(Some(Duration::MAX)),
             false => ttl.map(|ttl| of_key.map_or(ttl, |age| ttl.min(age))),
         };
-        Self {
+        let rule = Self {
             age,
             is_stated: follows_origin || policy.max_age.is_some(),
             outlives_outage: !follows_origin && bucket.is_of_hub(hub::API),
@@ -163,14 +169,26 @@ impl Rule {
             has_other_owners: view.write_back.has_had(bucket, name.name.as_str())
                 && !injected(Bug::OldCopyAfterReturn),
             outdated_until: crate::bypass::outdated_until(view, bucket, name.name.as_str()),
-        }
+        };
+        rule.for_identity(name)
+    }
+
+    /// Without a TTL, nothing else would let the origin judge a run's credentials for an object that others have cached.
+    fn for_identity(self, name: Name<'_>) -> Self {
+        let run = name.run.filter(|_| !matches!(self.age, Age::Max(_)));
+        let since = run.map_or(0, |run| run.trusted_since(name.bucket));
+        Self { outdated_until: self.outdated_until.max(since), ..self }
     }
 
     /// The rule for one read of the name.
     pub(crate) fn of_read(name: Name<'_>, want: Want) -> Self {
         let rule = Self::of(name);
         let is_pinned = (want == Want::Pinned || names_version(name)) && !rule.is_stated;
-        if is_pinned && rule.age != Age::Immutable { Self { age: Age::Pinned, ..rule } } else { rule }
+        if is_pinned && rule.age != Age::Immutable {
+            Self { age: Age::Pinned, ..rule }.for_identity(name)
+        } else {
+            rule
+        }
     }
 
     /// The need of a request that would get this copy.

@@ -83,6 +83,7 @@ impl Rig {
             digest: *digest,
             version: None,
             stands_in: false,
+            run: None,
         }
     }
 }

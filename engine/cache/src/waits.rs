@@ -27,7 +27,12 @@ impl WaitTally {
         self.add(name, Waits { changes: 1, ..Waits::default() });
     }
 
-    fn add(&self, Name { bucket, name, .. }: Name<'_>, more: Waits) {
+    fn add(&self, name: Name<'_>, more: Waits) {
+        self.add_own(name, more);
+        name.run.into_iter().for_each(|run| run.waits.add_own(name, more));
+    }
+
+    fn add_own(&self, Name { bucket, name, .. }: Name<'_>, more: Waits) {
         // The hub's documents have permissions, so nobody should be advised to make them immutable.
         if bucket.is_guarded() {
             return;

@@ -100,7 +100,7 @@ impl Bmd {
     /// because it has no providers.
     ///
     /// If several providers have one, the bucket that the cluster knew first keeps the name. So neither a read that adds a
-    /// remote bucket nor a new local bucket changes the meaning of a name.
+    /// remote bucket nor a new local bucket changes the meaning of a name. A directory has its name if no provider does.
     pub fn by_name(&self, name: &BucketName) -> Option<(&Bucket, &BucketInfo)> {
         use Provider::{Ais, Aws, Azure, Gcp, Oci};
         let mut key = Bucket::global(Ais, name.clone());
@@ -108,7 +108,11 @@ impl Bmd {
             key.provider = provider;
             self.buckets.get_key_value(&key)
         };
-        [Ais, Aws, Gcp, Azure, Oci].into_iter().filter_map(of).min_by_key(|(_, info)| info.bid & !LOCAL_BID)
+        let oldest = [Ais, Aws, Gcp, Azure, Oci]
+            .into_iter()
+            .filter_map(of)
+            .min_by_key(|(_, info)| info.bid & !LOCAL_BID);
+        oldest.or_else(|| self.buckets.get_key_value(&Bucket::of_directory(name.clone())))
     }
 
     /// Adds a bucket.

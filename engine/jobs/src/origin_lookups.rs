@@ -68,8 +68,12 @@ impl Core {
             return Ok(Some((bucket.clone(), info.clone())));
         }
         let mut denial = None;
-        for provider in self.backend.remote_providers() {
-            let bucket = Bucket::global(provider, name.clone());
+        let clouds =
+            self.backend.remote_providers().into_iter().map(|cloud| Bucket::global(cloud, name.clone()));
+        // The configuration tells at once whether there is such a directory.
+        let directory =
+            Some(Bucket::of_directory(name.clone())).filter(|_| self.backend.directories().contains(name));
+        for bucket in directory.into_iter().chain(clouds) {
             match self.bucket_with(&bucket, prefix).await {
                 Ok(info) => return Ok(Some((bucket, info))),
                 Err(error) => match error.class() {

@@ -2,7 +2,7 @@
 //! on.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use crate::{DiskError, DiskPath};
 
@@ -98,7 +98,7 @@ impl Space {
 /// A limit on the space that a mountpath takes on a file system that it shares with other programs.
 #[derive(Debug)]
 pub struct Allowance {
-    bytes: u64,
+    bytes: AtomicU64,
     /// The space of the mountpath's files. It is negative if more was removed than the last count had found.
     used: AtomicI64,
 }
@@ -106,7 +106,12 @@ pub struct Allowance {
 impl Allowance {
     /// An allowance of `bytes`, of which the mountpath's files take `used`.
     pub fn new(bytes: u64, used: u64) -> Self {
-        Self { bytes, used: AtomicI64::new(used.cast_signed()) }
+        Self { bytes: bytes.into(), used: AtomicI64::new(used.cast_signed()) }
+    }
+
+    /// Changes the limit, and returns the last one.
+    pub fn resize(&self, bytes: u64) -> u64 {
+        self.bytes.swap(bytes, Ordering::Relaxed)
     }
 
     /// The bytes that the mountpath's files take.
@@ -133,7 +138,7 @@ impl Allowance {
     /// The file system's space, as if the mountpath had one of its own.
     pub(crate) fn part_of(&self, space: Space) -> Space {
         let used = self.used();
-        Space { used, free: space.free.min(self.bytes.saturating_sub(used)), ..space }
+        Space { used, free: space.free.min(self.bytes.load(Ordering::Relaxed).saturating_sub(used)), ..space }
     }
 }
 

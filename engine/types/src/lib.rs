@@ -71,7 +71,7 @@ pub use expression::{folded_classes, large_classes};
 pub use keys::Keys;
 pub use locks::{ByteLock, LockAction, LockRequest};
 pub use object::{KEY_END, ObjectName, ObjectNameError};
-pub use origin::{Fetched, OriginKind, web_bucket, web_server};
+pub use origin::{Fetched, OriginKind, directory_name, web_bucket, web_server};
 pub use passed::PassedHeaders;
 pub use prices::Prices;
 pub use quota::RequestQuota;

@@ -1,10 +1,11 @@
 //! The kinds of origins, and how the name of a bucket tells its kind.
 //!
-//! AIS's clients fail on providers that they do not know. So web servers, Hugging Face and HDFS appear to them as
+//! AIS's clients fail on providers that they do not know. So web servers, Hugging Face, HDFS and directories appear to them as
 //! attached clusters with fixed aliases: `hf://datasets` is `ais://@hf/datasets`.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use crate::limits::BUCKET_NAME_BYTES_MAX;
 use crate::{Bucket, BucketName, Namespace, Provider};
 
 /// The kind of system that has the objects of a remote bucket.
@@ -20,12 +21,14 @@ pub enum OriginKind {
     Hub,
     /// HDFS, by its HTTP interface.
     Hdfs,
+    /// A directory of the node's host, usually on a file server.
+    Directory,
 }
 
 impl OriginKind {
     /// The kinds whose buckets are in a namespace with a fixed alias, which is [`Self::as_str`].
-    pub const ALIASED: [Self; 3] =
-        variants!([Self::Web, Self::Hub, Self::Hdfs], Self::Cloud(_) | Self::Cluster);
+    pub const ALIASED: [Self; 4] =
+        variants!([Self::Web, Self::Hub, Self::Hdfs, Self::Directory], Self::Cloud(_) | Self::Cluster);
 
     /// The kind of the remote buckets with this provider and namespace.
     pub fn of(provider: Provider, namespace: &Namespace) -> Self {
@@ -48,6 +51,7 @@ impl OriginKind {
             Self::Web => "ht",
             Self::Hub => "hf",
             Self::Hdfs => "hdfs",
+            Self::Directory => "dir",
         }
     }
 
@@ -56,12 +60,12 @@ impl OriginKind {
         if let Self::Cloud(provider) = self { provider } else { Provider::Ais }
     }
 
-    /// Whether a listing of all names answers every other listing. On the hub a prefix chooses a repository, and HDFS
-    /// has empty directories.
+    /// Whether a listing of all names answers every other listing. On the hub a prefix chooses a repository, and file systems
+    /// have empty directories.
     pub fn has_flat_names(self) -> bool {
         match self {
             Self::Cloud(_) | Self::Cluster => true,
-            Self::Web | Self::Hub | Self::Hdfs => false,
+            Self::Web | Self::Hub | Self::Hdfs | Self::Directory => false,
         }
     }
 
@@ -73,7 +77,7 @@ impl OriginKind {
     /// Whether Weir never writes to it.
     pub fn is_read_only(self) -> bool {
         match self {
-            Self::Web | Self::Hub | Self::Hdfs => true,
+            Self::Web | Self::Hub | Self::Hdfs | Self::Directory => true,
             Self::Cloud(_) | Self::Cluster => false,
         }
     }
@@ -82,7 +86,7 @@ impl OriginKind {
     pub fn has_equal_servers(self) -> bool {
         match self {
             Self::Cluster | Self::Hdfs => true,
-            Self::Cloud(_) | Self::Web | Self::Hub => false,
+            Self::Cloud(_) | Self::Web | Self::Hub | Self::Directory => false,
         }
     }
 }
@@ -101,6 +105,11 @@ impl Bucket {
             namespace: Namespace { uuid: alias.into(), name: String::new() },
             name,
         }
+    }
+
+    /// The bucket `dir://name`.
+    pub fn of_directory(name: BucketName) -> Self {
+        Self::aliased(OriginKind::Directory.as_str(), name)
     }
 
     /// Whether the authoritative copy of the bucket's objects is outside this cluster.
@@ -125,7 +134,9 @@ impl Bucket {
             None | Some(OriginKind::Web) => false,
             Some(OriginKind::Hub) if self.is_guarded() => false,
             Some(OriginKind::Hub) => prefix.split('/').nth(1).is_some_and(|name| !name.is_empty()),
-            Some(OriginKind::Cloud(_) | OriginKind::Cluster | OriginKind::Hdfs) => true,
+            Some(OriginKind::Cloud(_) | OriginKind::Cluster | OriginKind::Hdfs | OriginKind::Directory) => {
+                true
+            }
         }
     }
 }
@@ -154,6 +165,22 @@ pub fn web_server(name: &BucketName) -> Option<String> {
     (web_bucket(scheme, &authority)?.name == *name).then(|| format!("{scheme}://{authority}"))
 }
 
+/// The default name for the bucket of a directory with this absolute path: `_lustre.imagenet` for `/lustre/imagenet`.
+///
+/// No bucket of S3 begins with an underscore. A path that would be ambiguous or too long ends with a hash instead.
+pub fn directory_name(path: &[u8]) -> BucketName {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+    let parts = Vec::from_iter(path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()));
+    let name = if path.len() <= BUCKET_NAME_BYTES_MAX && parts.iter().copied().flatten().all(is_plain) {
+        format!("_{}", String::from_utf8_lossy(&parts.join(&b'.')))
+    } else {
+        let last = parts.last().copied().unwrap_or_default().iter().copied().filter(is_plain).take(32);
+        let hash = xxhash_rust::xxh3::xxh3_64(&parts.join(&b'/'));
+        format!("_{}-{hash:016x}", String::from_iter(last.map(char::from)))
+    };
+    BucketName::new(name).expect("it is short, and has only plain characters")
+}
+
 /// The result of a job's wish that a target has a remote object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fetched {
@@ -168,6 +195,15 @@ pub enum Fetched {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_directory_has_one_name() {
+        let name = |path: &str| directory_name(path.as_bytes()).to_string();
+        assert_eq!([name("/lustre/image_net-1k/"), name("/")], ["_lustre.image_net-1k", "_"]);
+        let long = "/a".repeat(40);
+        let paths = ["/a/b", "/a.b", "/a b", "/ab", "/a/é", "/a/ü", &long, &long[2..]];
+        assert_eq!(std::collections::BTreeSet::from_iter(paths.map(name)).len(), paths.len());
+    }
 
     #[test]
     fn each_web_server_has_one_bucket() {

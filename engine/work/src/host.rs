@@ -16,6 +16,11 @@ pub trait Host: Send + Sync {
     /// Providers that have an origin configured.
     fn remote_providers(&self) -> Vec<Provider>;
 
+    /// The names of the directories that are origins.
+    fn directories(&self) -> Vec<weir_types::BucketName> {
+        Vec::new()
+    }
+
     /// The figures that set the pace of jobs.
     fn load(&self) -> NodeLoad;
 

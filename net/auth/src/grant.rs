@@ -30,6 +30,8 @@ pub struct Grant {
     session: Option<Arc<Session>>,
     /// `None` for a job, and while neither a bucket nor the session has a policy.
     judged: Option<Arc<Judged>>,
+    /// Under `weir run`, the ID of the caller's run. Otherwise 0. It is not passed on to other nodes.
+    run: u64,
 }
 
 /// The policies that a request is subject to, and the facts that they test.
@@ -51,7 +53,18 @@ impl std::fmt::Debug for Judged {
 
 impl Grant {
     pub(crate) fn new(principal: Principal, rights: Rights, body: BodyRule) -> Self {
-        Self { principal, rights, body, token: None, session: None, judged: None }
+        Self { principal, rights, body, token: None, session: None, judged: None, run: 0 }
+    }
+
+    /// The same grant, for a request of this run.
+    #[must_use]
+    pub fn of_run(self, run: u64) -> Self {
+        Self { run, ..self }
+    }
+
+    /// The ID of the caller's run.
+    pub fn run(&self) -> u64 {
+        self.run
     }
 
     /// The same grant, for a request that came with a token.
@@ -407,7 +420,8 @@ impl Grant {
                 let writes = access.allows(Access::PUT) || access.allows(Access::APPEND);
                 let is_judged_again =
                     writes && touched.bucket().is_some_and(|bucket| self.is_under_policy(bucket));
-                Ok(Permit { access, proviso: None, at_commit: is_judged_again.then(|| self.proviso(need)) })
+                let at_commit = is_judged_again.then(|| self.proviso(need));
+                Ok(Permit { access, proviso: None, at_commit, run: self.run })
             }
             false if self.rights.access(touched).allows(access) => Err(self.by_a_policy(need, touched)),
             false => Err(self.denial(access)),

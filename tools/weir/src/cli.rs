@@ -52,7 +52,7 @@ pub(crate) struct Common {
 /// The command.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Run a program with its own cache in front of S3 and the Hugging Face Hub
+    /// Run a program with a local cache in front of S3, the Hugging Face Hub or a directory
     Run(crate::run::RunArgs),
     /// A process of `weir run`
     #[command(subcommand, hide = true)]
@@ -233,7 +233,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Summary(args) => summary::run(&context()?, args),
         Command::Archive(args) => archive::run(&context()?, args),
         Command::Dsort(args) => dsort::run(&context()?, &args),
-        Command::Cache(args) => cache::run(&context()?, args),
+        Command::Cache(args) => cache::run(&cli.common, args),
         Command::Flush(args) => flush::run(&context()?, &args),
         Command::Prefetch(args) => prefetch::run(&context()?, args),
         Command::Evict(args) => evict::run(&context()?, args),

@@ -14,20 +14,11 @@ use weir_node::LogLine;
 
 /// Starts the log at `level` unless `WEIR_LOG` says otherwise (`info`, `weir_store=debug,warn`).
 pub(crate) fn start(level: &str) {
-    start_with(io::stderr, io::stderr().is_terminal(), level);
-}
-
-/// The same in a file, for a node whose standard error belongs to another program.
-pub(crate) fn start_in(file: std::fs::File, level: &str) {
-    start_with(std::sync::Arc::new(file), false, level);
-}
-
-fn start_with(to: impl for<'w> MakeWriter<'w> + Send + Sync + 'static, has_colours: bool, level: &str) {
     let filter = EnvFilter::try_from_env("WEIR_LOG")
         // openraft logs every retry, so its log is off. The control core logs the events that matter.
         // AWS's crates do the same for each search for credentials, whose result the origin's client logs.
         .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off,aws_=off")));
-    let shown = layer().fmt_fields(Escaped).with_writer(to).with_ansi(has_colours);
+    let shown = layer().fmt_fields(Escaped).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     let kept = layer().fmt_fields(Escaped).with_writer(Kept).with_ansi(false);
     // A second start, in tests, changes nothing.
     drop(registry().with(filter).with(shown).with(kept).try_init());

@@ -92,6 +92,14 @@ impl Parts {
         }
     }
 
+    /// Lets `print` write to the terminal without disturbing the bar.
+    pub(crate) fn beside(&self, print: impl FnOnce()) {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// The job is over.
     pub(crate) fn end(&self) {
         if let Some(bar) = &self.bar {

@@ -26,6 +26,12 @@ impl Client {
         self.json::<Vec<BckJson>>(&request)?.iter().map(parsed).collect()
     }
 
+    /// The buckets that are directories of the nodes' hosts.
+    pub fn directories(&self) -> Result<Vec<Bucket>> {
+        let request = Request::new(Method::Get, PATH).query("provider", "ais").query("namespace", "@dir");
+        self.json::<Vec<BckJson>>(&request.json(&action("list", Value::Null)))?.iter().map(parsed).collect()
+    }
+
     /// Creates a bucket. `props` has the properties that differ from the defaults, or is null.
     pub fn create_bucket(&self, bucket: &Bucket, props: &Value) -> Result<()> {
         self.execute(&Request::bucket(Method::Post, bucket).json(&action("create-bck", props.clone())))

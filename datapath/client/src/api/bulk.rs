@@ -108,6 +108,15 @@ impl Client {
         self.job(&Request::bucket(Method::Post, bucket).json(&message))
     }
 
+    /// Removes cached objects.
+    pub fn evict_objects(&self, bucket: &Bucket, objects: &Selection) -> Result<String> {
+        self.job(&Request::bucket(Method::Delete, bucket).json(&selecting(
+            "evict-listrange",
+            objects,
+            json!({}),
+        )))
+    }
+
     /// Turns files on the hosts of targets into objects. `None` if that is done already.
     pub fn promote(&self, bucket: &Bucket, files: &PromoteMsg) -> Result<Option<String>> {
         let value = json!({ "tid": files.node, "src": files.source, "obj": files.object, "rcr": files.recursive,

@@ -23,6 +23,14 @@ impl Client {
         Ok(ObjectProps::of(&self.send(&reading(Method::Head, bucket, key, member))?.headers))
     }
 
+    /// Whether the cluster has all bytes of an object. Its origin is not asked.
+    pub fn is_cached(&self, bucket: &Bucket, key: &str) -> Result<bool> {
+        match self.send(&Request::object(Method::Head, bucket, key).query("presence", 3)) {
+            Err(error) if error.is_missing_object() => Ok(false),
+            response => response.map(|_| true),
+        }
+    }
+
     /// Whether an object exists. For a remote one, this asks its origin.
     pub fn exists_now(&self, bucket: &Bucket, key: &str) -> Result<bool> {
         match self.send(&Request::object(Method::Head, bucket, key).headers([no_cache()])) {

@@ -16,7 +16,7 @@ pub(crate) use cached::LastCount;
 pub(crate) use fees::estimate_fees;
 pub(crate) use pins::pin_sizes;
 pub(crate) use report::{OriginProblems, Question, Report, of_cluster, of_process};
-pub(crate) use waits::longest_waits;
+pub use waits::longest_waits;
 
 /// The figures of one remote bucket, at one process or in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use weir_types::{Bucket, DirectoryWaits, controls_terminal, shell_word};
 const SHOWN_MAX: usize = 10;
 
 /// The longest waits come first. A directory that has become immutable is left out.
-pub(crate) fn longest_waits(
+pub fn longest_waits(
     view: &ClusterView,
     all: &BTreeMap<Bucket, DirectoryWaits>,
     may_see: impl Fn(&Bucket, &str) -> bool,

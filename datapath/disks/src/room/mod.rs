@@ -404,7 +404,8 @@ impl Room {
         *self.latest_fill.lock() = Some((named.bucket.clone(), named.name.as_str().to_owned()));
     }
 
-    fn wake(&self) {
+    /// Has the evictor look at the disk at once.
+    pub fn wake(&self) {
         if !self.is_due.swap(true, Ordering::AcqRel) {
             self.evictor.wake();
         }

@@ -43,11 +43,11 @@ struct Object {
 
 impl Object {
     /// An object that the caller may read, as [`Hub::readable`] has decided.
-    fn new(bucket: &str, name: &str, token: Option<&LentToken>) -> Result<Self, HubError> {
+    fn new(bucket: &str, name: &str, token: Option<&LentToken>, run: u64) -> Result<Self, HubError> {
         let bucket =
             hub::bucket(bucket).ok_or_else(|| HubError::new(400, "", "expected a bucket of the hub"))?;
         let name = ObjectName::new(name).map_err(|error| HubError::new(400, "", error.to_string()))?;
-        let grant = Grant::of_job("the hub's clients", [(bucket.clone(), Access::GET)]);
+        let grant = Grant::of_job("the hub's clients", [(bucket.clone(), Access::GET)]).of_run(run);
         Ok(Self { bucket, name, grant, token: token.cloned() })
     }
 
@@ -85,7 +85,7 @@ impl Hub<'_, '_> {
         token: Option<&LentToken>,
         revalidates: bool,
     ) -> Result<Bytes, HubError> {
-        let (shard, object) = (self.request.shard, Object::new(hub::API, name, token)?);
+        let (shard, object) = (self.request.shard, Object::new(hub::API, name, token, self.request.run)?);
         match self.locate(&object).await? {
             Located::Here(place) => {
                 if revalidates {
@@ -156,7 +156,7 @@ impl Hub<'_, '_> {
         let (bucket, name) = head.file(path);
         let is_spare = bucket != hub::GATED;
         let token = if is_spare { self.token.as_ref() } else { self.lent_for(head) };
-        let mut object = Object::new(bucket, &name, token)?;
+        let mut object = Object::new(bucket, &name, token, self.request.run)?;
         note::bucket(&object.bucket);
         note::forget_lookups();
         if bucket != hub::GATED && self.grant.require_object(Access::GET, &object.bucket, &name).is_ok() {
@@ -189,7 +189,10 @@ impl Hub<'_, '_> {
         let path = percent_decode(self.request.head.path).unwrap_or_default();
         let (bucket, name) =
             path.strip_prefix(HUB_PATH).and_then(|rest| rest.split_once('/')).unwrap_or_default();
-        let object = Object { grant: self.grant.clone(), ..Object::new(bucket, name, self.token.as_ref())? };
+        let object = Object {
+            grant: self.grant.clone(),
+            ..Object::new(bucket, name, self.token.as_ref(), self.request.run)?
+        };
         match self.locate(&object).await? {
             Located::Here(place) => {
                 if bucket == hub::API && self.request.head.header(CACHE_CONTROL) == Some(NO_CACHE) {

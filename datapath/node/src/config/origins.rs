@@ -12,10 +12,11 @@ use crate::NodeError;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OriginConfig {
-    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`), `az` (`azure`), `oc` (`oci`), `ht`, `hf`, `hdfs`,
+    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`), `az` (`azure`), `oc` (`oci`), `ht`, `hf`, `hdfs`, `dir`,
     /// or `ais` for the token of an attached cluster.
     pub provider: String,
     /// URL of the endpoint, `http://` or `https://`. It may be empty for clouds that have one public endpoint.
+    /// For `dir`, it is the absolute path of the directory.
     pub endpoint: String,
     /// Region that signatures name. If empty, it is the one in the name of an AWS endpoint, that of the profile,
     /// or `us-east-1`.
@@ -54,7 +55,7 @@ pub struct OriginConfig {
     pub token: String,
     /// Name of the user at HDFS, if there is no token.
     pub user: String,
-    /// For `ht`: the name of the bucket with the files below `endpoint`.
+    /// For `ht` and `dir`: the name of the bucket with the files below `endpoint`.
     pub bucket: String,
     /// For `s3`: the URL of an SQS queue that gets the event messages of its buckets.
     pub events: String,
@@ -98,9 +99,11 @@ impl OriginConfig {
             }
             OriginKind::Web | OriginKind::Hub => (self.token_or_user(kind), true),
             OriginKind::Cluster | OriginKind::Hdfs => (self.token_or_user(kind), false),
+            OriginKind::Directory => (Credentials::Anonymous, false),
         };
         let is_public = self.endpoint.is_empty() && has_public;
-        if !is_public && !self.endpoint.starts_with("http://") && !self.endpoint.starts_with("https://") {
+        let is_url = self.endpoint.starts_with("http://") || self.endpoint.starts_with("https://");
+        if !is_public && !is_url && kind != OriginKind::Directory {
             return Err(bad("endpoint", format!("{:?}; expected http:// or https://", self.endpoint)));
         }
         let client = weir_origin::OriginConfig {
@@ -155,6 +158,11 @@ impl OriginConfig {
         }
     }
 
+    /// Its path, if it is a directory.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        (self.kind() == Some(OriginKind::Directory)).then(|| Path::new(&self.endpoint))
+    }
+
     fn kind(&self) -> Option<OriginKind> {
         let provider = Provider::parse(&self.provider).filter(|_| !self.provider.is_empty());
         provider.map(OriginKind::from).or_else(|| OriginKind::with_alias(&self.provider))
@@ -173,9 +181,9 @@ impl OriginConfig {
     fn expect_effect(&self, kind: OriginKind) -> Result<(), NodeError> {
         let is_cloud = matches!(kind, OriginKind::Cloud(_));
         let settings = [
-            ("token", &self.token, !is_cloud),
+            ("token", &self.token, !is_cloud && kind != OriginKind::Directory),
             ("user", &self.user, kind == OriginKind::Hdfs),
-            ("bucket", &self.bucket, kind == OriginKind::Web),
+            ("bucket", &self.bucket, matches!(kind, OriginKind::Web | OriginKind::Directory)),
             ("events", &self.events, kind.speaks_s3()),
             ("sse", &self.sse, kind.speaks_s3()),
             ("sse_kms_key_id", &self.sse_kms_key_id, kind.speaks_s3()),

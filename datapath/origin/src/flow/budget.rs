@@ -33,7 +33,7 @@ pub(crate) struct Budget {
 
 /// A share of the node's memory for bodies. Dropping it gives the memory back.
 #[derive(Debug)]
-pub struct Memory(#[expect(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct Memory(#[expect(dead_code, reason = "held for its drop")] pub(crate) OwnedSemaphorePermit);
 
 /// An object that has a share of the memory for ranges.
 pub(crate) struct Sharer {

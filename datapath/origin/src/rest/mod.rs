@@ -40,7 +40,7 @@ pub(crate) use redirect::Hops;
 pub(crate) use refusal::{About, Refusal, Said, reason_and_first_line};
 pub(crate) use retry::{Retries, Temporary};
 pub(crate) use routes::Routes;
-pub(crate) use service::{Bodies, Reads, Writes, first_byte};
+pub(crate) use service::{Bodies, Reads, Writes, first_byte, refused};
 pub(crate) use shared::Shared;
 pub(crate) use tree::{Entry, Tree};
 

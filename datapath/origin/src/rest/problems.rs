@@ -64,15 +64,25 @@ pub(crate) struct Causes(Mutex<BTreeMap<String, (Instant, String)>>);
 impl Causes {
     /// A web server that a client has chosen is no problem of the operator.
     fn insert(&self, site: &Site, why: String) {
-        let mut all = self.0.lock();
-        all.retain(|url, (at, _)| at.elapsed() < COUNTS_FOR && *url != site.url);
-        if site.redirects != Redirects::OnlyPublic && all.len() < ORIGINS_MAX {
-            all.insert(site.url.clone(), (Instant::now(), why));
+        if site.redirects != Redirects::OnlyPublic {
+            self.insert_at(&site.url, why);
         }
     }
 
     fn remove(&self, site: &Site) {
-        self.0.lock().remove(&site.url);
+        self.remove_at(&site.url);
+    }
+
+    pub(crate) fn insert_at(&self, origin: &str, why: String) {
+        let mut all = self.0.lock();
+        all.retain(|url, (at, _)| at.elapsed() < COUNTS_FOR && url != origin);
+        if all.len() < ORIGINS_MAX {
+            all.insert(origin.to_owned(), (Instant::now(), why));
+        }
+    }
+
+    pub(crate) fn remove_at(&self, origin: &str) {
+        self.0.lock().remove(origin);
     }
 
     /// The causes, by URL.

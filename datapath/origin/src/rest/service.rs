@@ -162,7 +162,7 @@ pub(crate) trait Writes: Reads {
 }
 
 /// The answer of an origin that can only be read.
-fn refused<T: Send>(bucket: &RemoteBucket) -> impl Future<Output = Done<T>> + Send + use<T> {
+pub(crate) fn refused<T: Send>(bucket: &RemoteBucket) -> impl Future<Output = Done<T>> + Send + use<T> {
     let (status, code) = (405, "MethodNotAllowed".to_owned());
     let got = "the origin of this bucket can only be read".to_owned();
     ready(Err(OriginError::Denied { place: bucket.canonical(), status, code, got }))

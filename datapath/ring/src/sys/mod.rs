@@ -9,6 +9,7 @@ mod names;
 mod optional;
 mod passing;
 mod process;
+mod quota;
 mod socket;
 mod tls;
 mod xattr;
@@ -26,6 +27,7 @@ pub use passing::{close_backing, open_backing, receive_with_file, send_with_file
 pub use process::{
     Limits, boot_id, cpus_allowed, open_files_max, page_bytes, pin_to_cpu, raise_limits, set_time_slice,
 };
+pub use quota::quota_left;
 pub use socket::{
     has_hung_up, incoming_cpu, is_quiet, listen, local_address, nodelay, peer_address, pipe, read_pipe,
     receive_low_water, send_buffer_bytes, send_now, send_room, set_linger_reset, set_pipe_bytes, shutdown,

@@ -124,7 +124,7 @@ impl Request<'_> {
 
     fn count(&self, admitted: Result<Grant, Denied>, now_ns: u64) -> Result<Grant, Denied> {
         let grant = self.unless_clock_is_wrong(admitted)?;
-        let grant = self.shard.gate.confine(grant, &self.head, self.is_own_user)?;
+        let grant = self.shard.gate.confine(grant, &self.head, self.is_own_user)?.of_run(self.run);
         self.note_caller(&grant);
         if self.may_miss_revocations() && !self.is_monitoring() {
             return Err(Denied::Lagging);

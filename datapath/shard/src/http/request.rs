@@ -40,6 +40,8 @@ pub struct Request<'r> {
     pub socket: &'r weir_ring::Fd,
     /// Whether the node's own user or root has the other end of the socket. Only a node without credentials finds out.
     pub is_own_user: bool,
+    /// Under `weir run`, the ID of the run whose port has accepted the connection.
+    pub run: u64,
     /// The listener that accepted its connection.
     pub side: Side,
     /// The proof that it needs if it comes from a node.
@@ -174,6 +176,9 @@ impl Request<'_> {
     /// Notes the caller for the request's record and the audit log.
     pub fn note_caller(&self, grant: &Grant) {
         note::caller(grant);
+        if let Some(run) = self.shard.shared.cache.runs().get(grant.run()) {
+            note::user(&run.user);
+        }
         if self.is_audited() {
             self.trail.note_caller(grant);
         }

@@ -285,7 +285,7 @@ pub(crate) fn may_have_checksum(place: &Place, record: &Record) -> bool {
     // A checksum or an ETag of parts ends with `-N`.
     let is_whole = |sum: &str| !sum.contains('-');
     match place.bucket.origin_kind() {
-        None | Some(OriginKind::Web | OriginKind::Hdfs) => false,
+        None | Some(OriginKind::Web | OriginKind::Hdfs | OriginKind::Directory) => false,
         Some(kind) if kind.speaks_s3() => {
             record.custom.get(reserved::CHECKSUM).is_some_and(is_whole)
                 || place.info().props.checksum.validate_cold_get && is_whole(&record.etag_text())

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
-use weir_cache::{Client, Demand, Want};
+use weir_cache::{Client, Demand, Run, Want};
 use weir_cluster::{BucketInfo, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
 use weir_disks::room::Claim;
 use weir_disks::{
@@ -65,6 +65,8 @@ pub struct Place {
     pub(super) extends: bool,
     /// Whether a write is the copy of a rename, whose source is then deleted.
     pub(crate) is_for_rename: bool,
+    /// Under `weir run`, the program whose TTLs apply.
+    run: Option<Arc<Run>>,
     /// How current a copy of a remote object must be for the request.
     demand: Cell<Demand>,
     /// Whether the request has had the origin asked about the object.
@@ -196,7 +198,8 @@ impl Place {
     pub(crate) fn cached_name<'n>(&'n self, shard: &'n Shard) -> weir_cache::Name<'n> {
         let Self { view, bucket, name, .. } = self;
         let (lease, version, stands_in) = (&shard.shared.lease, self.version(), self.stands_in());
-        weir_cache::Name { view, lease, bucket, bid: self.bid, name, digest: self.digest, version, stands_in }
+        let (bid, digest, run) = (self.bid, self.digest, self.run.as_deref());
+        weir_cache::Name { view, lease, bucket, bid, name, digest, version, stands_in, run }
     }
 
     pub(crate) fn demand(&self) -> Demand {
@@ -317,6 +320,7 @@ impl Place {
             access: self.access,
             home: Some(home),
             role: Role::Block(self.clone()),
+            run: self.run.clone(),
             demand: self.demand.clone(),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
@@ -644,6 +648,7 @@ impl Shard {
         let came = if bucket.is_remote() { self.shared.cache.now() } else { 0 };
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
         Ok(Place {
+            run: self.shared.cache.runs().get(permit.run()),
             permit,
             view,
             bucket,
@@ -715,7 +720,7 @@ impl Shard {
 
     /// Like [`Shard::bucket_by_name`], but asks the origins.
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
-        if !self.shared.origins.serves_clouds() {
+        if !self.shared.origins.serves_clouds() && !self.shared.origins.directories().contains(name) {
             return Ok(None);
         }
         let found = self.shared.control.find_bucket(name.clone()).await;

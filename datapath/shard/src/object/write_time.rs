@@ -21,7 +21,10 @@ pub(super) fn mark(place: &Place, custom: &mut CustomMeta) {
 /// Adds the stamp to the upload of a marked entry, unless the origin might drop or refuse it.
 pub(super) fn stamp(place: &Place, entry: &Record, headers: &mut ObjectHeaders) {
     if entry.custom.get(reserved::WRITTEN).is_none()
-        || matches!(place.bucket.origin_kind(), None | Some(OriginKind::Web | OriginKind::Hdfs))
+        || matches!(
+            place.bucket.origin_kind(),
+            None | Some(OriginKind::Web | OriginKind::Hdfs | OriginKind::Directory)
+        )
     {
         return;
     }

@@ -27,6 +27,11 @@ pub(crate) fn caller(grant: &Grant) {
     });
 }
 
+/// Counts the request for this user.
+pub(crate) fn user(name: &str) {
+    meter::with(|meter| set_name(&mut meter.account.user, name));
+}
+
 pub(super) fn set_name(to: &mut String, name: &str) {
     to.clear();
     if !name.is_empty() {

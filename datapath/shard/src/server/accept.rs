@@ -1,19 +1,21 @@
 //! Accepts connections, gives each to a shard, and serves those that this shard gets.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use weir_cache::DEFAULT_RUN;
 use weir_conn::{Scarce, is_on_this_host};
 use weir_disks::descriptors;
 use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
 use super::connection::{Handlers, connection};
-use crate::shard::{Inbound, NewConnection, Shard, Side};
+use crate::shard::{Inbound, NewConnection, Shard, Shared, Side};
 
 /// How often a shard that waits for a connection checks whether the node is draining.
 const ACCEPT_TICK: Duration = Duration::from_millis(100);
@@ -52,7 +54,7 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
         // The packets of a client on this host arrive on the client's CPU, which is the worst one for its shard.
         let cpu = (!is_on_this_host(&sock)).then(|| sys::incoming_cpu(&sock)).flatten();
         let near = cpu.and_then(|cpu| *shards_on.entry(cpu).or_insert_with(|| weir_threads::shard_on(cpu)));
-        assign::<H>(&shard, NewConnection(sock, Some(peer), side, None), near);
+        assign::<H>(&shard, NewConnection(sock, Some(peer), side, None, DEFAULT_RUN), near);
     }
 }
 
@@ -60,9 +62,11 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
 pub(crate) async fn accept_mounts<H: Handlers>(shard: Rc<Shard>, listener: UnixListener, ready: Fd) {
     while shard.handle.poll_readable(&ready).await.is_ok() && !shard.is_draining() {
         match listener.accept().and_then(|(sock, _)| sock.set_nonblocking(true).map(|()| sock)) {
-            Ok(sock) => {
-                assign::<H>(&shard, NewConnection(OwnedFd::from(sock).into(), None, Side::Public, None), None)
-            }
+            Ok(sock) => assign::<H>(
+                &shard,
+                NewConnection(OwnedFd::from(sock).into(), None, Side::Public, None, DEFAULT_RUN),
+                None,
+            ),
             Err(error) => {
                 tracing::warn!(shard = shard.index, "accept on the socket for mounts: {error}");
                 shard.handle.sleep(ACCEPT_TICK).await;
@@ -100,6 +104,19 @@ fn assign<H: Handlers>(shard: &Rc<Shard>, connection: NewConnection, near: Optio
     }
 }
 
+impl Shared {
+    /// Gives a shard a client's connection that another thread has accepted for this run. It is closed if the node is full.
+    pub fn serve(&self, sock: Fd, peer: SocketAddr, run: u64) {
+        self.hand_in(NewConnection(sock, Some(peer), Side::Public, None, run));
+    }
+
+    /// Returns whether a shard has got the connection.
+    pub(super) fn hand_in(&self, connection: NewConnection) -> bool {
+        let Some(to) = self.loads.assign(limits::CONNECTIONS_MAX, None) else { return false };
+        self.inbound[to].send(Inbound::Connection(connection)).inspect_err(|_| self.loads.release(to)).is_ok()
+    }
+}
+
 pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<Inbound>) {
     while let Some(came) = inbound.recv().await {
         match came {
@@ -109,7 +126,7 @@ pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<
     }
 }
 
-fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side, read): NewConnection) {
+fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side, read, run): NewConnection) {
     let open = OpenConnection::new(shard.clone());
     // Without TCP_NODELAY, the last piece of an answer waits for the client's acknowledgement. If the system refuses
     // the option, the connection is only slower.
@@ -120,7 +137,7 @@ fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side, read): 
     }
     let task = async move {
         let shard = open.0.clone();
-        connection::<H>(&shard, sock, peer, side, read).await;
+        connection::<H>(&shard, sock, peer, side, read, run).await;
         drop(open);
     };
     debug_assert!(

@@ -44,6 +44,7 @@ pub(crate) async fn connection<H: Handlers>(
     peer: Option<SocketAddr>,
     side: Side,
     read: Option<Box<[u8]>>,
+    run: u64,
 ) {
     let mut conn = Conn::new(shard.handle.clone(), sock.clone());
     let is_handed_over = read.inspect(|bytes| conn.unread(bytes)).is_some();
@@ -117,6 +118,7 @@ pub(crate) async fn connection<H: Handlers>(
             peer,
             socket: &sock,
             is_own_user,
+            run,
             side,
             proof,
             id,

@@ -243,8 +243,10 @@ fn find(request: &Request<'_>) -> Option<Hit> {
         }
     };
     let stored = block.map_or(Some(opened.clone()), |block| opened::find(shard, block))?;
-    let (cache, name, is_remote) =
-        (&shard.shared.cache, route.place.cached_name(shard), route.place.bucket.is_remote());
+    let (cache, is_remote) = (&shard.shared.cache, route.place.bucket.is_remote());
+    // The route may be that of another run.
+    let run = cache.runs().get(request.run);
+    let name = weir_cache::Name { run: run.as_deref(), ..route.place.cached_name(shard) };
     let is_due = is_remote && !opened.proof.get().holds(cache, name);
     if is_remote && request.head.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
         return None;

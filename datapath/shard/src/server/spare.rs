@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use weir_cache::DEFAULT_RUN;
 use weir_http::{Head, Method};
 use weir_ring::Fd;
-use weir_types::limits;
 
-use crate::shard::{Inbound, NewConnection, Shard, Shared, Side};
+use crate::shard::{NewConnection, Shard, Shared, Side};
 
 /// How long changes wait for a lease. An election takes less, and the owners do not hear of a change through the spare.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
@@ -55,9 +55,7 @@ pub(super) async fn hand_over(
             return false;
         }
     }
-    let Some(to) = spare.loads.assign(limits::CONNECTIONS_MAX, None) else { return false };
-    let connection = NewConnection(sock.clone(), Some(peer), Side::Public, Some(read.into()));
-    spare.inbound[to].send(Inbound::Connection(connection)).inspect_err(|_| spare.loads.release(to)).is_ok()
+    spare.hand_in(NewConnection(sock.clone(), Some(peer), Side::Public, Some(read.into()), DEFAULT_RUN))
 }
 
 /// The lease's own end would not do: a process that was paused gets a new lease in a moment.

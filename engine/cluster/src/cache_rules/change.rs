@@ -57,6 +57,12 @@ pub struct CacheChange {
 }
 
 impl CacheChange {
+    /// The change that sets only the TTL of a prefix.
+    pub fn of_ttl(bucket: Bucket, prefix: String, ttl: Duration) -> Self {
+        let (pin, budget, no_cache, metadata_ttl) = (Edit::Keep, Edit::Keep, Edit::Keep, Edit::Keep);
+        Self { bucket, prefix, pin, budget, no_cache, max_age: Edit::Set(ttl), metadata_ttl, sizes: None }
+    }
+
     /// Whether the change states a value, and does not only remove values.
     pub fn sets(&self) -> bool {
         let durations = self.max_age.sets() || self.metadata_ttl.sets();

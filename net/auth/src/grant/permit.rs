@@ -19,6 +19,7 @@ pub struct Permit {
     pub(super) proviso: Option<Arc<Proviso>>,
     /// Set for a write under a policy.
     pub(super) at_commit: Option<Arc<Proviso>>,
+    pub(super) run: u64,
 }
 
 /// The part of a decision that waits for tags: those that an object has, or those that a write gives it.
@@ -68,6 +69,11 @@ impl Permit {
     /// The permitted access.
     pub fn access(&self) -> Access {
         self.access
+    }
+
+    /// See [`Grant::run`].
+    pub fn run(&self) -> u64 {
+        self.run
     }
 
     /// Whether it holds only if its [`Proviso`] is met.

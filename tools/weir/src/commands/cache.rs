@@ -10,9 +10,11 @@ use comfy_table::Table;
 use weir_ais::{CacheJson, FiguresJson};
 
 use super::Context;
+use crate::cli::Common;
 use crate::complete;
 use crate::error::ToolError;
-use crate::output::{printable, size, table};
+use crate::output::{Output, printable, size, table};
+use crate::run::manage;
 use crate::uri::BucketUri;
 
 /// A count of the cached objects that is older than this gets a note, in seconds.
@@ -34,6 +36,10 @@ pub(crate) struct CacheArgs {
 
 #[derive(Subcommand, Debug)]
 enum CacheCommand {
+    /// List the cache of `weir run` on this host, by origin and directory
+    Ls(manage::Scope),
+    /// Remove all or a part of the cache of `weir run` on this host
+    Clean(manage::Scope),
     /// Set rules for a remote bucket or a part of it. For each setting, the longest matching prefix wins
     Set(rules::SetArgs),
     /// Remove the rule of a bucket or a prefix, or only some of its settings
@@ -46,9 +52,25 @@ enum CacheCommand {
     },
 }
 
-pub(crate) fn run(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
+pub(crate) fn run(common: &Common, args: CacheArgs) -> Result<(), ToolError> {
+    let output = Output { json: common.json };
+    match (&args.bucket, &args.command) {
+        (None, Some(CacheCommand::Ls(scope))) => manage::list(scope, output),
+        (None, Some(CacheCommand::Clean(scope))) => manage::clean(scope, output),
+        _ => of_cluster(&Context::new(common)?, args).inspect_err(|error| {
+            if matches!(error, ToolError::Unreachable { .. }) && !output.json {
+                output.note("`weir cache ls` shows the cache of `weir run`");
+            }
+        }),
+    }
+}
+
+fn of_cluster(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
     match (args.bucket, args.command) {
         (bucket, None) => show(context, bucket),
+        (_, Some(CacheCommand::Ls(_) | CacheCommand::Clean(_))) => {
+            Err(ToolError::Usage("expected the bucket after ls or clean".into()))
+        }
         (None, Some(CacheCommand::Set(args))) => rules::set(context, &args),
         (None, Some(CacheCommand::Unset(args))) => rules::unset(context, &args),
         (None, Some(CacheCommand::Default { max_age })) => {

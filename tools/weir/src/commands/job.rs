@@ -1,6 +1,6 @@
 //! Shows jobs, and waits for them.
 
-pub(super) mod report;
+pub(crate) mod report;
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -150,17 +150,35 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
 
 /// Waits until a job has ended, and returns its status and its totals. `lines` prints lines of progress if there is no
 /// terminal.
-pub(super) fn wait_for(
+pub(crate) fn wait_for(
     context: &Context,
     id: &str,
     until: Option<Instant>,
     lines: bool,
 ) -> Result<(JobStatus, Tally), ToolError> {
-    let bar = Parts::start(context.progress, "targets").or_lines(lines);
+    follow(context, id, until, &Parts::start(context.progress, "targets").or_lines(lines), &|_| ())
+}
+
+/// Like [`wait_for`], but `progress` gets the totals so far.
+pub(crate) fn watch(
+    context: &Context,
+    id: &str,
+    progress: &dyn Fn(Tally),
+) -> Result<(JobStatus, Tally), ToolError> {
+    follow(context, id, None, &Parts::start(false, ""), progress)
+}
+
+fn follow(
+    context: &Context,
+    id: &str,
+    until: Option<Instant>,
+    bar: &Parts,
+    progress: &dyn Fn(Tally),
+) -> Result<(JobStatus, Tally), ToolError> {
     let (mut away_since, mut ended_since) = (None, None);
     loop {
         let is_late = until.is_some_and(|until| Instant::now() >= until);
-        match look(context, id, &bar) {
+        match look(context, id, bar).inspect(|(_, done, _)| progress(*done)) {
             // A target may learn a moment later that the job has ended. Its counts are complete only from then on.
             Ok((status, done, is_whole)) if status.end_time != 0 => {
                 let since = *ended_since.get_or_insert_with(Instant::now);

@@ -57,17 +57,17 @@ pub(crate) struct StopArgs {
 }
 
 /// Whether a command waits for the job that it has started.
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Waiting {
     /// Do not wait: print the ID of the job, which continues in the background
     #[arg(long)]
     no_wait: bool,
     /// Print progress lines even if standard error is not a terminal
     #[arg(long, conflicts_with = "no_wait")]
-    progress: bool,
+    pub(super) progress: bool,
     /// Succeed even if the job skips input, such as objects that do not exist
     #[arg(long, conflicts_with = "no_wait")]
-    allow_gaps: bool,
+    pub(super) allow_gaps: bool,
 }
 
 pub(crate) fn run(context: &Context, command: JobCommand) -> Result<(), ToolError> {

@@ -3,6 +3,7 @@
 //! Each of these processes gets its [`Plan`] in a variable, the FUSE device as its input, and the state as its output.
 
 pub(crate) mod fstab;
+pub(crate) mod of_run;
 mod plan;
 mod processes;
 mod revision;

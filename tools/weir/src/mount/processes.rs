@@ -27,6 +27,8 @@ pub(crate) enum Role {
     /// Leaves the caller's session, and becomes the supervisor.
     Daemon,
     Supervisor,
+    /// The supervisor of a mount of `weir run`.
+    OfRun,
     Worker,
     Notifier,
     /// Only shows that this program can read the plan.
@@ -34,7 +36,7 @@ pub(crate) enum Role {
 }
 
 impl Plan {
-    fn command(&self, role: Role) -> Command {
+    pub(super) fn command(&self, role: Role) -> Command {
         // The package may have been removed.
         let program = if self.program.exists() || role == Role::Check {
             &self.program
@@ -139,6 +141,7 @@ pub(crate) fn run_role(role: Role) -> Result<(), ToolError> {
     }
     match role {
         Role::Daemon | Role::Supervisor => return supervise(&plan, input, output),
+        Role::OfRun => return super::of_run::supervise(&plan, input, output),
         Role::Notifier => weir_mount::forward_notices(input, output),
         Role::Check => drop(plan.settings()?),
         Role::Worker => {

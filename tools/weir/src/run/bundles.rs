@@ -69,7 +69,7 @@ impl Bundles {
 
     /// Also removes the directories of killed runs.
     fn make_dir(&mut self) -> io::Result<PathBuf> {
-        let parent = std::path::absolute(std::env::temp_dir())?;
+        let parent = std::path::absolute(super::disk::temp_dir())?;
         let prefix = format!("{PREFIX}{}-", nix::unistd::geteuid());
         for entry in fs::read_dir(&parent)?.flatten() {
             // A new directory has its lock before its first file.

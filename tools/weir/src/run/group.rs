@@ -1,4 +1,4 @@
-//! Learns from flags and from the launcher's variables how many runs belong to this job.
+//! Learns from flags and from the launcher's variables how many hosts belong to this job.
 
 use std::ffi::OsString;
 
@@ -10,20 +10,20 @@ use crate::error::ToolError;
 /// The variable with the name of the group that an enclosing run belongs to.
 pub(super) const TAKEN: &str = "WEIR_RUN_GROUP";
 
-/// The runs that pool their disks. A launcher may start several on each host.
+/// The hosts that pool their disks. A launcher may start several runs on each.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Group {
     /// The same for all of them.
     pub(super) name: String,
-    pub(super) runs: u32,
-    /// Those on this host.
+    pub(super) hosts: u32,
+    /// The runs on this host.
     pub(super) local_runs: u32,
     /// A host of the job. The route to it selects this host's address.
     pub(super) neighbour: Option<String>,
 }
 
 impl Group {
-    /// `None` for a run by itself. `is_task` says whether Slurm itself has started this process.
+    /// `None` for a job on one host. `is_task` says whether Slurm itself has started this process.
     pub(super) fn find(
         settings: &Settings,
         variable: &dyn Fn(&str) -> Option<String>,
@@ -33,22 +33,18 @@ impl Group {
         let is_free = |group: &Self| variable(TAKEN).as_ref() != Some(&group.name);
         let mut group = Self::of_launcher(variable, is_task).filter(is_free).unwrap_or(Self {
             name: String::new(),
-            runs: 1,
+            hosts: 1,
             local_runs: 1,
             neighbour: None,
         });
-        match settings.hosts {
-            Some(1) => return Ok(None),
-            Some(hosts) => group.runs = hosts.saturating_mul(group.local_runs),
-            None => {}
-        }
+        group.hosts = settings.hosts.unwrap_or(group.hosts);
         group.name = settings.job.clone().unwrap_or(group.name);
-        if group.runs > 1 && group.name.is_empty() {
+        if group.hosts > 1 && group.name.is_empty() {
             return Err(ToolError::Call(
                 "--hosts needs --job, unless Slurm or torchrun has started the command".into(),
             ));
         }
-        Ok(Some(group).filter(|group| group.runs > 1))
+        Ok(Some(group).filter(|group| group.hosts > 1))
     }
 
     fn of_launcher(variable: &dyn Fn(&str) -> Option<String>, is_task: bool) -> Option<Self> {
@@ -60,7 +56,12 @@ impl Group {
                 ["MASTER_ADDR", "MASTER_PORT", "PET_MASTER_ADDR", "PET_MASTER_PORT", "TORCHELASTIC_RUN_ID"];
             // torchrun counts a restart only on the host that has failed, so the count is no part of the name.
             let name = format!("torch {}", name(&parts));
-            Some(Self { name, runs: runs?, local_runs, neighbour: Some(master.clone()?) })
+            Some(Self {
+                name,
+                hosts: runs?.div_ceil(local_runs),
+                local_runs,
+                neighbour: Some(master.clone()?),
+            })
         };
         // torchrun has started this command, perhaps within a step of Slurm.
         if let Some(local_runs) =
@@ -72,11 +73,12 @@ impl Group {
         if variable("SLURM_JOB_ID").is_some() {
             // In the shell of `srun --pty`, only the first task has a terminal and runs commands.
             let is_typed = !is_task && variable("SLURM_PTY_PORT").is_some();
-            let runs = number("SLURM_STEP_NUM_TASKS").map(|runs| if is_typed { 1 } else { runs })?;
+            let (runs, hosts) = (number("SLURM_STEP_NUM_TASKS")?, number("SLURM_STEP_NUM_NODES")?);
+            let (runs, hosts) = if is_typed { (1, 1) } else { (runs, hosts.min(runs)) };
             return Some(Self {
                 name: name(&["SLURM_CLUSTER_NAME", "SLURM_JOB_ID", "SLURM_STEP_ID", "SLURM_RESTART_COUNT"]),
-                runs,
-                local_runs: runs.div_ceil(number("SLURM_STEP_NUM_NODES")?),
+                hosts,
+                local_runs: runs.div_ceil(hosts),
                 neighbour: master.clone().or_else(|| variable("SLURM_LAUNCH_NODE_IPADDR")),
             });
         }
@@ -123,13 +125,14 @@ mod tests {
         "MASTER_ADDR=a MASTER_PORT=1 WORLD_SIZE=16 LOCAL_WORLD_SIZE=8 RANK=3 TORCHELASTIC_RUN_ID=x";
 
     #[test]
-    fn the_launcher_tells_the_number_of_runs() {
+    fn the_launcher_tells_the_number_of_hosts() {
         for (flags, variables, expected) in [
             ("", String::new(), None),
             ("", STEP.into(), Some((4, 1))),
-            ("", format!("{STEP} SLURM_STEP_NUM_TASKS=32"), Some((32, 8))),
+            ("", format!("{STEP} SLURM_STEP_NUM_TASKS=32"), Some((4, 8))),
+            ("", format!("{STEP} SLURM_STEP_NUM_NODES=1"), None),
             ("", "SLURM_JOB_ID=7 SLURM_NNODES=4 MASTER_ADDR=a WORLD_SIZE=4 RANK=0".into(), None),
-            ("", format!("{STEP} {WORKER}"), Some((16, 8))),
+            ("", format!("{STEP} {WORKER}"), Some((2, 8))),
             ("", "MASTER_ADDR=a WORLD_SIZE=16 RANK=0 PET_NNODES=2".into(), Some((2, 1))),
             ("", "MASTER_ADDR=a WORLD_SIZE=3 RANK=0".into(), Some((3, 1))),
             ("", "MASTER_ADDR=a WORLD_SIZE=3".into(), None),
@@ -140,7 +143,7 @@ mod tests {
             ("--hosts 1", STEP.into(), None),
             ("--hosts 3 --job a", String::new(), Some((3, 1))),
         ] {
-            let found = find(flags, &variables).unwrap().map(|group| (group.runs, group.local_runs));
+            let found = find(flags, &variables).unwrap().map(|group| (group.hosts, group.local_runs));
             assert_eq!(found, expected, "{flags} {variables}");
         }
         assert!(find("--hosts 3", "").unwrap_err().to_string().contains("--job"));

@@ -1,24 +1,33 @@
-//! `weir run`: runs a program with a cache of its own ([decision 118](../../../../docs/decisions/0118-run.md)).
+//! `weir run`: runs a program with the cache of its user and disk ([decision 118](../../../../docs/decisions/0118-run.md),
+//! [decision 124](../../../../docs/decisions/0124-shared-cache.md)).
 //!
 //! | process | job | file |
 //! |---|---|---|
-//! | `weir run` | stands in for the program, restarts the cache, and is the program's proxy | `supervisor.rs`, `caches.rs`, `proxy/`, `variables.rs`, `bundles.rs` |
-//! | the cache | runs the node | `cache.rs`, `slot.rs`, `pool.rs`, `rules.rs` |
-//! | the keeper | is the parent of the program: it delivers signals, and ends the processes that are left | `keeper.rs` |
+//! | `weir run` | stands in for the program, finds or starts the cache, and is the program's proxy | `supervisor.rs`, `link.rs`, `proxy/`, `variables.rs`, `bundles.rs` |
+//! | the cache | runs the node, for all runs that may share it | `cache/` |
+//! | the keeper | is the parent of the program: it makes the mounts, delivers signals, and ends the processes that are left | `keeper.rs`, `mounts.rs`, `namespace.rs` |
 //! | the program | ties its life to the keeper, and becomes the program | `program.rs` |
+//!
+//! `plan.rs` has the messages between the first two. `disk.rs` and `slot.rs` have the files, and `manage.rs` lists and removes them.
 
 mod bundles;
 mod cache;
-mod caches;
+mod disk;
+mod fingerprint;
 mod group;
 mod keeper;
-mod pool;
+mod link;
+pub(crate) mod manage;
+mod mounts;
+mod namespace;
+mod plan;
 mod ports;
+mod prefetch;
 mod program;
 mod proxy;
-mod report;
 mod rules;
 mod slot;
+mod source;
 mod supervisor;
 mod variables;
 
@@ -35,6 +44,8 @@ use weir_cluster::units::{Size, parse_duration};
 
 use crate::error::ToolError;
 use crate::output::printable;
+pub(crate) use keeper::HELPER_NAME;
+pub(crate) use source::bucket_of;
 
 /// A smaller cache would be filled by its own journal and indexes.
 const SIZE_MIN: u64 = 16 << 20;
@@ -42,9 +53,17 @@ const SIZE_MIN: u64 = 16 << 20;
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
+    rules: rules::Flags,
+    /// Show a bucket, a prefix or a directory at a path, read-only, as in /lustre/imagenet=data or s3://data/train=data; may be repeated
+    #[arg(long, value_name = "SOURCE=PATH")]
+    mount: Vec<mounts::Flag>,
+    /// Load this bucket, directory or object while the program runs, behind its own reads; may be repeated
+    #[arg(long, value_name = "URI")]
+    prefetch: Vec<source::Source>,
+    #[command(flatten)]
     settings: Settings,
     /// Use no cache, and undo the variables of an enclosing run. For commands that export their environment, such as sbatch
-    #[arg(long, conflicts_with_all = ["immutable", "max_age", "disk", "size", "hosts", "job", "shared_dir", "address", "wait"])]
+    #[arg(long, conflicts_with_all = ["immutable", "max_age", "mount", "prefetch", "disk", "size", "hosts", "job", "shared_dir", "address", "wait"])]
     direct: bool,
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
@@ -53,12 +72,10 @@ pub(crate) struct RunArgs {
 
 #[derive(Args, Clone, Debug, Serialize, Deserialize)]
 struct Settings {
-    #[command(flatten)]
-    rules: rules::Rules,
     /// A directory on a local disk. The default is the user's cache directory
     #[arg(long, value_name = "DIR")]
     disk: Option<PathBuf>,
-    /// The most space that the cache takes on each host, as in 500GiB. The default is half of the free space
+    /// The most space that the cache takes on this disk, for all of your runs together, as in 500GiB. By default it leaves as much free as it takes
     #[arg(long, value_name = "SIZE", value_parser = size)]
     size: Option<u64>,
     /// The number of hosts that pool their disks. The default comes from Slurm or torchrun, and 1 turns pooling off
@@ -81,8 +98,12 @@ struct Settings {
 /// The other processes of `weir run`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Process {
-    /// The cache, with its plan in JSON
-    Cache { plan: String },
+    /// The cache in this slot
+    Cache { slot: PathBuf },
+    /// Succeeds if this user may mount in a namespace of its own
+    Probe,
+    /// Loads a URI of --prefetch
+    Prefetch { keeper: i32, endpoint: String, uri: crate::uri::Uri },
     /// The program's parent
     Keeper(keeper::Orders),
     /// The program
@@ -99,9 +120,9 @@ pub(crate) fn run(args: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
 
 pub(crate) fn run_process(process: Process) -> Result<(), ToolError> {
     match process {
-        Process::Cache { plan } => {
-            cache::run(&serde_json::from_str(&plan).map_err(|error| ToolError::Call(error.to_string()))?)
-        }
+        Process::Cache { slot } => cache::run(slot),
+        Process::Probe => namespace::enter_as_user().map_err(|error| ToolError::Node(error.to_string())),
+        Process::Prefetch { keeper, endpoint, uri } => prefetch::run(keeper, &endpoint, uri),
         Process::Keeper(orders) => keeper::run(&orders),
         Process::Program { keeper, program } => program::become_it(keeper, &program),
     }
@@ -114,7 +135,7 @@ fn own_process(kind: &str) -> io::Result<Command> {
 }
 
 /// Prints a line in one write, because the program and other hosts share the stream. It may also be closed.
-fn say(text: &str) {
+pub(crate) fn say(text: &str) {
     drop(io::stderr().write_all(format!("weir: {}\n", printable(text)).as_bytes()));
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, bind, setsockopt, socket, sockopt,
+    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, listen, setsockopt, socket, sockopt,
 };
 
 /// Tries to find a port whose companions are free too.
@@ -29,17 +29,16 @@ pub(super) fn reserve(ip: IpAddr, count: u16) -> io::Result<Reserved> {
     Err(io::ErrorKind::AddrInUse.into())
 }
 
-/// The program's port. Clients try `::1` first for `localhost`, so nobody else may listen there.
-pub(super) fn reserve_loopback() -> io::Result<Reserved> {
+/// The program's port. Clients try `::1` first for `localhost`, so nobody else may listen there while the second socket lives.
+pub(super) fn listen_on_loopback() -> io::Result<(TcpListener, Option<OwnedFd>)> {
     for _ in 0..TRIES_MAX {
-        let mut reserved = reserve(Ipv4Addr::LOCALHOST.into(), 1)?;
-        match hold((Ipv6Addr::LOCALHOST, reserved.address.port()).into(), false) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        // A loader's workers open their connections at once.
+        listen(&listener, Backlog::MAXCONN)?;
+        match hold((Ipv6Addr::LOCALHOST, listener.local_addr()?.port()).into(), false) {
             Err(nix::Error::EADDRINUSE) => {}
             // The host may have no IPv6.
-            held => {
-                reserved._sockets.extend(held);
-                return Ok(reserved);
-            }
+            held => return Ok((listener, held.ok())),
         }
     }
     Err(io::ErrorKind::AddrInUse.into())

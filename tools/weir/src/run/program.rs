@@ -26,11 +26,16 @@ pub(super) fn expect(name: &OsStr) {
     }
 }
 
-/// Replaces this process with the program, which the kernel kills if the keeper dies.
-pub(super) fn become_it(keeper: i32, program: &[OsString]) -> ! {
-    if set_pdeathsig(Signal::SIGKILL).is_ok() && getppid().as_raw() != keeper {
+/// Has the kernel send this process a signal when the keeper dies. Exits if that has happened already.
+pub(super) fn follow(keeper: i32, signal: Signal) {
+    if set_pdeathsig(signal).is_ok() && getppid().as_raw() != keeper {
         process::exit(1);
     }
+}
+
+/// Replaces this process with the program, which the kernel kills if the keeper dies.
+pub(super) fn become_it(keeper: i32, program: &[OsString]) -> ! {
+    follow(keeper, Signal::SIGKILL);
     _ = SigSet::all().thread_unblock();
     exec(program)
 }

@@ -1,43 +1,71 @@
-//! The cache rules of a run: `--immutable` and `--max-age`. They are a part of the run's cluster, and end with it.
+//! The cache rules of a run: `--immutable` and `--max-age`. They apply to the requests at the run's own port.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use weir_cluster::units::parse_duration;
-use weir_cluster::{CacheChange, CacheRules, Edit, IMMUTABLE};
-use weir_node::Node;
-use weir_types::limits::{CACHE_RULES_OF_BUCKET_MAX, OBJECT_NAME_BYTES_MAX};
-use weir_types::{Bucket, Keys, Provider, hub};
+use weir_cluster::{CacheChange, CacheRules, DefaultTtl, IMMUTABLE};
+use weir_types::limits::CACHE_RULES_OF_BUCKET_MAX;
+use weir_types::{Bucket, Keys};
 
+use super::source::Source;
 use crate::error::ToolError;
-use crate::uri::{Uri, expect_no_pattern};
+use crate::uri::Uri;
 
-/// Most URIs after `--immutable`. Each takes up to two rules, and the cache gets them all in one argument of 128 KiB.
+/// Most URIs after `--immutable`. Each takes up to two rules.
 const URIS_MAX: usize = 100;
 const _: () = assert!(2 * URIS_MAX <= CACHE_RULES_OF_BUCKET_MAX);
 
-#[derive(Args, Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Rules {
-    /// Never revalidate this bucket, directory or object, as in s3://data/train/; may be repeated. Use it only if nothing
+#[derive(Args, Debug)]
+pub(super) struct Flags {
+    /// Never revalidate this bucket, directory or object, as in s3://data/train/ or /lustre/imagenet; may be repeated. Use it only if nothing
     /// overwrites or deletes these objects, also between runs
-    #[arg(long, value_name = "URI", value_parser = immutable)]
-    immutable: Vec<(Bucket, String)>,
+    #[arg(long, value_name = "URI")]
+    pub(super) immutable: Vec<Source>,
     /// TTL of all other cached objects, as in 30s or 10m. Within it, reads may miss the changes of other writers. By
     /// default every read revalidates
     #[arg(long, value_name = "DURATION", value_parser = ttl)]
     max_age: Option<Duration>,
 }
 
-impl Rules {
-    pub(super) fn validate(&self) -> Result<(), ToolError> {
-        match self.immutable.len() {
-            0..=URIS_MAX => Ok(()),
-            count => Err(ToolError::Call(format!(
-                "--immutable is given {count} times: expected at most {URIS_MAX}. Name a common directory instead"
-            ))),
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Rules {
+    immutable: Vec<(Bucket, String)>,
+    max_age: Option<Duration>,
+}
+
+impl Flags {
+    /// The rules for a run with these directories.
+    pub(super) fn rules(&self, directories: &[PathBuf]) -> Result<Rules, ToolError> {
+        if self.immutable.len() > URIS_MAX {
+            return Err(ToolError::Call(format!(
+                "--immutable is given {} times: expected at most {URIS_MAX}. Name a common directory instead",
+                self.immutable.len()
+            )));
         }
+        let uris = self.immutable.iter().flat_map(|source| source.uris(directories));
+        Ok(Rules { immutable: uris.map(|uri| (uri.bucket, uri.name)).collect(), max_age: self.max_age })
+    }
+}
+
+impl Rules {
+    /// Whether a read may miss changes for some time.
+    pub(super) fn has_ttl(&self) -> bool {
+        self.max_age.is_some_and(|ttl| !ttl.is_zero())
+    }
+
+    /// Whether all objects below a directory are immutable.
+    pub(super) fn freeze(&self, directory: &Uri) -> bool {
+        let keys = Keys::named(&directory.bucket, &directory.name);
+        let is_covered = |prefix: &String| {
+            self.prefixes()
+                .iter()
+                .any(|(bucket, above)| **bucket == directory.bucket && prefix.starts_with(above))
+        };
+        keys.prefixes.iter().all(is_covered)
     }
 
     /// Whether the user has asked for the revalidation of every read.
@@ -49,7 +77,7 @@ impl Rules {
     pub(super) fn trust(&self, bucket: &str, key: &str) -> bool {
         let covers =
             |(of, name): &(Bucket, String)| of.name.as_str() == bucket && Keys::named(of, name).contains(key);
-        self.max_age.is_some_and(|ttl| !ttl.is_zero()) || self.immutable.iter().any(covers)
+        self.has_ttl() || self.immutable.iter().any(covers)
     }
 
     /// A text that two runs share only if they have the same rules.
@@ -59,29 +87,15 @@ impl Rules {
         format!("{:?} {prefixes:?}", self.max_age.unwrap_or_default())
     }
 
-    /// Adds the rules to the node's cluster. The origin is not asked, so this also works while it is down.
-    pub(super) fn set(&self, node: &Node) -> Result<(), String> {
-        let changes = self.prefixes().into_iter().map(|(bucket, prefix)| CacheChange {
-            bucket: bucket.clone(),
-            prefix,
-            pin: Edit::Keep,
-            budget: Edit::Keep,
-            no_cache: Edit::Keep,
-            max_age: Edit::Set(IMMUTABLE),
-            metadata_ttl: Edit::Keep,
-            sizes: None,
-        });
-        node.set_cache_rules(self.max_age, changes)
-            .map_err(|error| format!("cannot set the cache rules: {error}"))
-    }
-
-    /// Whether a cluster has all that [`Self::set`] adds.
-    pub(super) fn are_in(&self, present: &CacheRules) -> bool {
-        let has = |(bucket, prefix): &(&Bucket, String)| {
-            present.rules(bucket).iter().any(|rule| rule.prefix == *prefix)
-        };
-        self.prefixes().iter().all(has)
-            && self.max_age.is_none_or(|ttl| present.default_max_age() == Some(ttl))
+    /// The rules in the form of a node.
+    pub(super) fn for_node(&self) -> Result<CacheRules, String> {
+        let mut all = CacheRules::default();
+        all.set_default_ttl(DefaultTtl::chosen(Some(self.max_age.unwrap_or_default())));
+        for (bucket, prefix) in self.prefixes() {
+            let change = CacheChange::of_ttl(bucket.clone(), prefix, IMMUTABLE);
+            all.apply(&change).map_err(|error| format!("cannot set the cache rules: {error}"))?;
+        }
+        Ok(all)
     }
 
     /// The prefixes of the rules. `train` stands for that object and for `train/`, and not for `train2/`.
@@ -92,23 +106,6 @@ impl Rules {
         }
         all
     }
-}
-
-fn immutable(text: &str) -> Result<(Bucket, String), String> {
-    let form = "expected a bucket, directory or object at S3 or the Hugging Face Hub, as in s3://data/train/";
-    let Uri { bucket, name } = text.parse().map_err(|error| match text.starts_with("s3://") {
-        true => error,
-        false => form.to_owned(),
-    })?;
-    let is_of_hub = hub::KINDS.iter().any(|kind| bucket.is_of_hub(kind));
-    if !is_of_hub && bucket != Bucket::global(Provider::Aws, bucket.name.clone()) {
-        return Err(form.into());
-    }
-    if name.len() >= OBJECT_NAME_BYTES_MAX {
-        return Err(format!("expected a key of less than {OBJECT_NAME_BYTES_MAX} bytes, got {}", name.len()));
-    }
-    expect_no_pattern(&name)?;
-    Ok((bucket, name))
 }
 
 /// A number without a unit would mean nanoseconds.
@@ -128,8 +125,7 @@ mod tests {
         let words = format!("weir run {flags} -- true");
         let cli = Cli::try_parse_from(words.split_whitespace()).map_err(|error| error.to_string())?;
         let Command::Run(args) = cli.command else { panic!("{words}") };
-        args.settings.rules.validate().map_err(|error| error.to_string())?;
-        Ok(args.settings.rules)
+        args.rules.rules(&[]).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -148,6 +144,14 @@ mod tests {
                 "{uri}"
             );
         }
+    }
+
+    #[test]
+    fn a_mount_is_immutable_only_if_all_of_it_is() {
+        let rules = rules("--immutable s3://data/train").unwrap();
+        let uris =
+            ["s3://data/train", "s3://data/train/a/", "s3://data", "s3://data/train2", "s3://other/train"];
+        assert_eq!(uris.map(|uri| rules.freeze(&uri.parse().unwrap())), [true, true, false, false, false]);
     }
 
     #[test]

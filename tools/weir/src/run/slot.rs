@@ -1,81 +1,116 @@
-//! The directory of one cache: `DISK/weir-UID/N`. Runs that overlap in time take different ones.
+//! The files of one cache process: `DISK/weir-UID/ORIGIN-N`. The process holds the lock of that directory.
 //!
-//! Only the cached objects and the node's ID outlast a run. Each job has a new cluster, so it does not matter which hosts
-//! the last one had. The same IDs give each object the same owner again.
+//! Only the cached objects, the node's ID and the [`Record`] outlast the process. Each one has a new cluster, so it does not matter
+//! which hosts the last job had. The same IDs give each object the same owner again.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use nix::sys::statfs::statfs;
-use nix::unistd::geteuid;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use weir_cluster::NodeId;
 
-/// Most runs of one user on one disk at the same time.
-const SLOTS_MAX: usize = 256;
-/// The types of NFS, SMB (two), Ceph, Lustre, GPFS and BeeGFS. Their locks may not keep the hosts out of each other's slots.
-const NETWORK_FILE_SYSTEMS: [i128; 7] =
-    [0x6969, 0xFF53_4D42, 0xFE53_4D42, 0x00C3_6400, 0x0BD0_0BD0, 0x4750_4653, 0x1983_0326];
+use super::disk::at;
+use super::fingerprint::Identities;
+
+/// The digits of an origin's hash in the name of a slot.
+const ORIGIN_DIGITS: usize = 12;
+/// A record is padded to a multiple of this many bytes, so that a full disk can still take its changes.
+const RECORD_BYTES: usize = 4096;
 
 pub(super) struct Slot {
-    dir: PathBuf,
-    _lock: File,
+    pub(super) dir: PathBuf,
+    pub(super) lock: File,
 }
 
-/// `$XDG_CACHE_HOME`, or `~/.cache`.
-pub(super) fn cache_home() -> Result<PathBuf, String> {
-    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
-    let dir = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
-    dir.ok_or_else(|| "this user has no home directory: name a directory with --disk".into())
+/// What other processes must know about a slot.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// The S3 endpoint. Empty in a slot of 0.6.0, which has no record.
+    pub(super) origin: String,
+    /// The directories of which it may have files.
+    pub(super) directories: Vec<PathBuf>,
+    /// The identities of its last process, and since when it has had each, in nanoseconds since 1970.
+    pub(super) identities: Identities,
+    pub(super) trusted_since: [u64; 3],
+    pub(super) is_pooled: bool,
+    /// When its last process started or ended, in nanoseconds since 1970.
+    pub(super) last_use: u64,
+    /// The space of its files, and the size of the whole cache, in bytes.
+    pub(super) used: u64,
+    pub(super) size: u64,
+    /// The fields from here on count only while a process has the slot. This one is the [fingerprint](super::fingerprint::of_process) of
+    /// the runs that may attach. It is empty if the slot is about to become free.
+    pub(super) admits: String,
+    pub(super) pid: u32,
+    pub(super) port: u16,
+    /// The smallest `--size` of its runs.
+    pub(super) size_flag: Option<u64>,
+    /// The space that no other process may count on, in bytes.
+    pub(super) claim: u64,
 }
 
-/// Makes `parent/weir-UID`, and fails if another user could look into it. Others may be able to write to `parent`.
-pub(super) fn private_dir(parent: &Path) -> Result<PathBuf, String> {
-    fs::create_dir_all(parent).map_err(at(parent))?;
-    let dir = parent.canonicalize().map_err(at(parent))?.join(format!("weir-{}", geteuid()));
-    DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(at(&dir))?;
-    let found = fs::symlink_metadata(&dir).map_err(at(&dir))?;
-    if !found.is_dir() || found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
-        return Err(format!(
-            "{} is not private: expected a directory of this user with mode 700",
-            dir.display()
-        ));
+impl Record {
+    pub(super) fn read(slot: &Path) -> Self {
+        let own = fs::read(slot.join("record")).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        own.unwrap_or_else(|| {
+            let counted =
+                fs::read_to_string(slot.join("cache/.weir/size")).ok().and_then(|text| text.parse().ok());
+            Self { used: counted.unwrap_or(0), ..Self::default() }
+        })
     }
-    Ok(dir)
 }
 
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            format!("the disk of {} is full", path.display())
-        }
-        _ => format!("{}: {error}", path.display()),
-    }
+pub(super) fn now_ns() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_nanos() as u64)
 }
 
 impl Slot {
-    /// Takes the first slot that no other run has, and removes the last run's cluster from it.
-    pub(super) fn take(origin: &str, disk: &Path) -> Result<Self, String> {
-        let root = private_dir(disk)?;
-        // The node serves immutable objects unchecked, so they must not be another origin's.
-        let origin = hex::encode(&Sha256::digest(origin)[..6]);
-        if statfs(&root).is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&found.filesystem_type().0.into())) {
-            return Err(format!(
-                "{} is on a network file system: name a local disk with --disk",
-                root.display()
-            ));
-        }
-        for dir in (0..SLOTS_MAX).map(|number| root.join(format!("{origin}-{number}"))) {
-            let lock = fs::create_dir_all(&dir).and_then(|()| File::open(&dir)).map_err(at(&dir))?;
-            if lock.try_lock().is_ok() {
-                let slot = Self { dir, _lock: lock };
-                slot.remove_state()?;
-                return Ok(slot);
-            }
-        }
-        Err(format!("{SLOTS_MAX} other runs are using {}", root.display()))
+    /// The beginning of the names of an origin's slots. The node serves immutable objects unchecked, so they must not be another origin's.
+    pub(super) fn hash(origin: &str) -> String {
+        hex::encode(&Sha256::digest(origin)[..ORIGIN_DIGITS / 2])
+    }
+
+    /// That hash in the path of a slot. `None` for any other path.
+    pub(super) fn origin_of(dir: &Path) -> Option<&str> {
+        let (hash, number) = dir.file_name()?.to_str()?.split_once('-')?;
+        (hash.len() == ORIGIN_DIGITS && hex::decode(hash).is_ok() && number.parse::<u32>().is_ok())
+            .then_some(hash)
+    }
+
+    /// `None` if another process has the slot.
+    pub(super) fn take(dir: &Path) -> Option<Self> {
+        let lock = File::open(dir).ok()?;
+        lock.try_lock().is_ok().then(|| Self { dir: dir.to_owned(), lock })
+    }
+
+    /// The caller has the lock of the disk.
+    pub(super) fn write(&self, record: &Record) -> Result<(), String> {
+        let path = self.dir.join("record");
+        let write = || {
+            let (file, mut text) = (
+                File::options().write(true).create(true).truncate(false).open(&path)?,
+                serde_json::to_vec(record)?,
+            );
+            text.resize(text.len().next_multiple_of(RECORD_BYTES).max(file.metadata()?.len() as usize), b' ');
+            file.write_all_at(&text, 0)
+        };
+        write().map_err(at(&path))
+    }
+
+    pub(super) fn listen(&self) -> Result<UnixListener, String> {
+        drop(fs::remove_file(socket_in(&self.lock)));
+        UnixListener::bind(socket_in(&self.lock)).map_err(at(&self.dir))
+    }
+
+    pub(super) fn connect(dir: &Path) -> io::Result<UnixStream> {
+        let dir = File::open(dir)?;
+        UnixStream::connect(socket_in(&dir))
     }
 
     /// The directory of the cached objects.
@@ -83,7 +118,7 @@ impl Slot {
         self.dir.join("cache")
     }
 
-    /// A path for something that ends with the run.
+    /// A path for something that ends with the process.
     pub(super) fn state(&self, name: &str) -> PathBuf {
         self.dir.join("run").join(name)
     }
@@ -96,7 +131,7 @@ impl Slot {
     pub(super) fn target_id(&self) -> Result<String, String> {
         let path = self.dir.join("id");
         let known = fs::read_to_string(&path).ok().filter(|id| NodeId::new(id).is_ok());
-        if let Some(id) = known.filter(|_| self.disk().join(".weir/identity").exists()) {
+        if let Some(id) = known.filter(|_| Self::has_objects(&self.dir)) {
             return Ok(id);
         }
         remove(&self.disk())?;
@@ -105,46 +140,27 @@ impl Slot {
         Ok(id)
     }
 
-    pub(super) fn is_deleted(&self) -> bool {
-        self.disk().join(".weir/identity").try_exists().is_ok_and(|exists| !exists)
+    /// Whether a node could start on the objects of a slot.
+    pub(super) fn has_objects(dir: &Path) -> bool {
+        ["id", "cache/.weir/identity"].iter().all(|name| dir.join(name).try_exists().unwrap_or(true))
     }
 
     pub(super) fn remove_state(&self) -> Result<(), String> {
         remove(&self.dir.join("run"))
     }
 
-    pub(super) fn remove_objects(&self) -> Result<(), String> {
-        remove(&self.disk())
+    /// The ID goes first, so that nobody uses the rest if this process is killed.
+    pub(super) fn remove(self) -> Result<(), String> {
+        drop(fs::remove_file(self.dir.join("id")));
+        remove(&self.disk()).and_then(|()| remove(&self.dir))
     }
+}
+
+/// The path of the directory itself may be too long for the address of a socket.
+fn socket_in(dir: &File) -> String {
+    format!("/proc/self/fd/{}/socket", dir.as_raw_fd())
 }
 
 fn remove(dir: &Path) -> Result<(), String> {
     fs::remove_dir_all(dir).or_else(|error| if dir.exists() { Err(at(dir)(error)) } else { Ok(()) })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
-    use super::*;
-
-    #[test]
-    fn runs_at_one_time_get_different_slots_and_later_ones_the_first() {
-        let disk = tempfile::tempdir().unwrap();
-        let take = |origin| Slot::take(origin, disk.path()).unwrap();
-        let (first, second) = (take("a"), take("a").dir);
-        assert!(first.dir != second && take("a").dir == second);
-        assert_ne!(take("b").dir, second);
-    }
-
-    #[test]
-    fn a_directory_that_others_could_read_is_refused() {
-        let (disk, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let dir = private_dir(disk.path()).unwrap();
-        fs::set_permissions(&dir, fs::Permissions::from_mode(0o750)).unwrap();
-        assert!(private_dir(disk.path()).unwrap_err().contains("is not private"));
-        fs::remove_dir(&dir).unwrap();
-        std::os::unix::fs::symlink(other.path(), &dir).unwrap();
-        assert!(private_dir(disk.path()).unwrap_err().contains("is not private"));
-    }
 }

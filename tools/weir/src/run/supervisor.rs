@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, PipeWriter, Write as _};
+use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -18,16 +19,17 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use weir_origin::AwsSettings;
 
 use super::bundles::Bundles;
-use super::cache::{End, Mode, Plan};
-use super::caches::{self, Link};
 use super::group::{self, Group};
+use super::keeper::Setup;
+use super::link::Link;
+use super::plan::{End, Mode, Plan};
 use super::proxy::Proxy;
 use super::variables::{self, Variables};
-use super::{RunArgs, keeper, own_process, ports, program, say};
+use super::{RunArgs, keeper, mounts, own_process, ports, program, say, source};
 use crate::error::ToolError;
 
 pub(super) fn run(
-    RunArgs { settings, direct, program: words }: RunArgs,
+    RunArgs { rules, mount, prefetch, settings, direct, program: words }: RunArgs,
     is_quiet: bool,
 ) -> Result<(), ToolError> {
     let failed = |error: io::Error| ToolError::Node(format!("cannot supervise the program: {error}"));
@@ -36,31 +38,41 @@ pub(super) fn run(
         program::exec(&words);
     }
     _ = set_name(keeper::SUPERVISOR_NAME);
-    settings.rules.validate()?;
+    let directories =
+        source::directories(mount.iter().map(|flag| &flag.source), rules.immutable.iter().chain(&prefetch));
+    let rules = rules.rules(&directories)?;
+    let mounts = mounts::wanted(&mount, &rules)?;
+    let prefetches = Vec::from_iter(
+        prefetch.iter().flat_map(|source| source.uris(&directories)).map(|uri| uri.to_string()),
+    );
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let group = Group::find(&settings, &variable, group::is_slurm_task())?;
-    words.first().into_iter().for_each(|name| program::expect(name));
+    // The program may be in a mount.
+    words.first().filter(|_| mounts.is_empty()).into_iter().for_each(|name| program::expect(name));
     if group.is_none() && settings.hosts.is_none() {
         group::advice(&words).into_iter().for_each(say);
     }
-    let (aws, reserved) = (AwsSettings::load(), ports::reserve_loopback());
-    let port = reserved.as_ref().map_or(0, |reserved| reserved.address.port());
-    let (origin, ca_bundle, identity) =
-        (aws.endpoint.clone(), aws.ca_bundle.clone(), identity(&aws, &variable));
-    let mut plan = Plan { mode: Mode::Pooled, settings, group, origin, ca_bundle, identity, port, is_quiet };
-    let cache = reserved
-        .as_ref()
-        .inspect_err(|error| say(&format!("warning: no port for the cache: {error}")))
-        .ok()
-        .and_then(|_| caches::start(&mut plan, &say));
+    let (aws, (listener, _reserved)) = (AwsSettings::load(), ports::listen_on_loopback().map_err(failed)?);
+    let (port, origin, identity) =
+        (listener.local_addr().map_err(failed)?.port(), aws.endpoint.clone(), identity(&aws, &variable));
+    let mut plan =
+        Plan { mode: Mode::Pooled, settings, rules, directories, group, origin, identity, is_quiet };
+    let link = Arc::new(Link::new(listener, aws.clone()));
+    let cache = link.start(&mut plan, &say);
+    let setup = Setup {
+        endpoint: cache.as_ref().map(|_| format!("http://{}:{port}", Ipv4Addr::LOCALHOST)),
+        is_caching: plan.mode != Mode::Uncached,
+        mounts,
+        prefetches: if cache.as_ref().is_some_and(|cache| cache.leads) { prefetches } else { Vec::new() },
+    };
 
     let caught = keeper::caught();
     let signals = caught.thread_block().and_then(|()| SignalFd::with_flags(&caught, SfdFlags::SFD_CLOEXEC));
     let signals = signals.map_err(|error| failed(error.into()))?;
     let (mut changes, mut bundles) = (Variables::default(), Bundles::default());
-    let proxy = cache.as_ref().and_then(|_| {
-        changes.name_cache(&plan);
-        let started = Proxy::start(&aws, plan.settings.rules.clone(), port);
+    let proxy = setup.endpoint.as_ref().and_then(|endpoint| {
+        changes.name_cache(endpoint);
+        let started = Proxy::start(&aws, plan.rules.clone(), port);
         started
             .inspect_err(|error| say(&format!("warning: {error}. The program uses the origin directly")))
             .ok()
@@ -75,7 +87,11 @@ pub(super) fn run(
     fcntl(&reported, FcntlArg::F_SETFD(FdFlag::empty())).map_err(|error| failed(error.into()))?;
     let mut command = own_process("keeper").map_err(failed)?;
     command.arg0(OsStr::from_bytes(keeper::NAME.to_bytes()));
-    command.arg(reported.as_raw_fd().to_string()).arg("--").args(words);
+    command
+        .arg(reported.as_raw_fd().to_string())
+        .arg(serde_json::json!(setup).to_string())
+        .arg("--")
+        .args(words);
     changes.apply(&mut command, plan.group.as_ref());
     let mut child = command.spawn().map_err(failed)?;
     drop(reported);
@@ -83,7 +99,7 @@ pub(super) fn run(
     _ = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
 
-    let (link, was_signalled) = (Arc::new(Link::default()), Arc::new(AtomicBool::new(false)));
+    let was_signalled = Arc::new(AtomicBool::new(false));
     let (hurried, noted) = (link.clone(), was_signalled.clone());
     thread::spawn(move || report_signals(&signals, report, &hurried, &noted));
     let proxy = proxy.as_ref().map(|(proxy, _)| proxy);
@@ -101,7 +117,7 @@ pub(super) fn run(
     let status = thread::scope(|scope| {
         let waiting = scope.spawn(wait);
         if let Some(cache) = cache {
-            link.keep(cache, plan, &|| proxy.iter().for_each(|proxy| proxy.forget_cache()));
+            link.keep(cache, plan, &|serves| proxy.iter().for_each(|proxy| proxy.note_cache(serves)));
         }
         waiting.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });

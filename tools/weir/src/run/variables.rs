@@ -1,7 +1,7 @@
 //! The variables that lead the program to the cache. None of them changes an S3 client's endpoint or credentials.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::{env, io};
@@ -9,7 +9,6 @@ use std::{env, io};
 use weir_origin::AwsSettings;
 
 use super::bundles::Bundles;
-use super::cache::Plan;
 use super::group::{self, Group};
 use super::proxy::{HUB_PATH, Proxy, Relay};
 
@@ -58,8 +57,8 @@ impl Variables {
     }
 
     /// For Weir's own clients.
-    pub(super) fn name_cache(&mut self, plan: &Plan) {
-        self.set("WEIR_ENDPOINT", Some(&format!("http://{}:{}", Ipv4Addr::LOCALHOST, plan.port)));
+    pub(super) fn name_cache(&mut self, endpoint: &str) {
+        self.set("WEIR_ENDPOINT", Some(endpoint));
         // These would select another cluster's credential.
         for name in ["WEIR_TOKEN", "WEIR_TOKEN_KEY_FILE", "AIS_AUTHN_TOKEN"] {
             self.set(name, None);
@@ -88,7 +87,7 @@ impl Variables {
         if is_tls || has_https.is_some() {
             let written = bundles.write(proxy.certificate(), aws);
             let written = written.map_err(|error| {
-                format!("cannot write a CA bundle to {}: {error}", env::temp_dir().display())
+                format!("cannot write a CA bundle to {}: {error}", super::disk::temp_dir().display())
             })?;
             written.into_iter().for_each(|(name, file)| self.set(name, Some(&file)));
             self.set("HTTPS_PROXY", Some(&url));

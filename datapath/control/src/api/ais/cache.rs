@@ -1,6 +1,7 @@
 //! `/v1/cache`: shows the figures and the rules of the cache, and changes the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::json;
 use weir_agreement::Command;
@@ -9,6 +10,7 @@ use weir_ais::{
     WriteBackOrder,
 };
 use weir_auth::Grant;
+use weir_cache::{DEFAULT_RUN, Run};
 use weir_cluster::units::print_duration;
 use weir_cluster::{CacheChange, CacheRule, ClusterView, Edit};
 use weir_jobs::PendingLimits;
@@ -48,20 +50,44 @@ fn may_list(grant: &Grant, bucket: &Bucket, prefix: &str) -> bool {
     grant.require_below(Access::LIST_OBJECTS, bucket, prefix).is_ok()
 }
 
+/// Under `weir run`, the caller's run.
+pub(super) fn run_of(core: &ControlCore, grant: &Grant) -> Option<Arc<Run>> {
+    core.config.cache.runs().get(grant.run())
+}
+
+/// The view with the TTLs that the caller's reads have.
+fn view_of_caller(core: &ControlCore, grant: &Grant) -> Result<Arc<ClusterView>, AisError> {
+    let mut view = core.view().map_err(error::of)?;
+    if let Some(run) = run_of(core, grant) {
+        Arc::make_mut(&mut view).cache = Arc::new(run.over(&view.cache));
+    }
+    Ok(view)
+}
+
+/// A TTL in the cluster's state would give other runs stale data.
+fn expect_no_run(core: &ControlCore, asked: &Asked<'_>) -> Result<(), AisError> {
+    let why = "runs share this cache, and each has its own TTLs: use `weir run --immutable` or `weir run --max-age`";
+    run_of(core, &asked.grant).map_or(Ok(()), |_| Err(AisError::Bad(why.into())))
+}
+
 /// Answers one request.
 pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -> Answer {
     match op {
         CacheOp::Show(bucket) => show(core, bucket, asked).await,
         CacheOp::Waits => {
             let _permit = asked.grant.require_listing().map_err(AisError::of)?;
-            let view = core.view().map_err(error::of)?;
-            let sums = cache::of_cluster(core, &view, Question::Uncounted).await;
+            let view = view_of_caller(core, &asked.grant)?;
+            let waits = match run_of(core, &asked.grant).filter(|_| asked.grant.run() != DEFAULT_RUN) {
+                Some(run) => run.waits.by_bucket(),
+                None => cache::of_cluster(core, &view, Question::Uncounted).await.waits,
+            };
             let may_see = |bucket: &Bucket, directory: &str| may_list(&asked.grant, bucket, directory);
-            Ok(super::json(&cache::longest_waits(&view, &sums.waits, may_see)))
+            Ok(super::json(&cache::longest_waits(&view, &waits, may_see)))
         }
         CacheOp::Set => set(core, CacheOrder::read(&asked.body)?, asked).await,
         CacheOp::SetDefault => {
             let _permit = asked.grant.require_cluster(Access::ADMIN).map_err(AisError::of)?;
+            expect_no_run(core, asked)?;
             let age = CacheOp::default_in(&asked.body)?;
             core.raft
                 .propose(Command::SetMaxAge(weir_cluster::DefaultTtl::chosen(age)))
@@ -102,6 +128,9 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     let mut change = order.change;
     change.bucket = behind(core, change.bucket)?;
     on_bucket(asked, Access::PATCH, &change.bucket)?;
+    if change.max_age != Edit::Keep || change.metadata_ttl != Edit::Keep {
+        expect_no_run(core, asked)?;
+    }
     let bucket = change.bucket.clone();
     let (prefix, back) = (change.prefix.clone(), order.write_back);
     if change.sets() || back.switch == Edit::Set(()) {
@@ -162,7 +191,7 @@ async fn write_backs(
 
 /// Shows one bucket, or all of which the caller may list something.
 async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> Answer {
-    let (view, grant) = (core.view().map_err(error::of)?, asked.grant.clone());
+    let (view, grant) = (view_of_caller(core, &asked.grant)?, asked.grant.clone());
     let buckets: BTreeSet<Bucket> = match bucket {
         Some(bucket) => [named(core, &view, behind(core, bucket)?, &grant).await?].into(),
         None => {

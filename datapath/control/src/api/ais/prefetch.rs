@@ -11,7 +11,11 @@ use crate::core::ControlCore;
 /// Starts the job for a client that may read the bucket, and returns its ID.
 pub(super) async fn begin(core: &ControlCore, order: PrefetchOrder, asked: &Asked<'_>) -> Answer {
     let order = checked(core, order, asked).await?;
-    jobs::start_for(core, JobOrder::Prefetch(Box::new(order)), asked).await
+    let started = jobs::start_for(core, JobOrder::Prefetch(Box::new(order)), asked).await?;
+    if let Some(run) = super::cache::run_of(core, &asked.grant) {
+        run.prefetches.lock().push(String::from_utf8_lossy(&started.body).into_owned());
+    }
+    Ok(started)
 }
 
 /// Checks the rights for a prefetch.

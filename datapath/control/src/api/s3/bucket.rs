@@ -16,7 +16,8 @@ use crate::core::ControlCore;
 pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked: &Asked<'_>) -> Answer {
     let _permit = asked.grant.require_listing().map_err(S3Error::of)?;
     let view = core.view().map_err(S3Error::of)?;
-    let unknown = core.unknown_remote_buckets(None).await;
+    let mut unknown = core.unknown_remote_buckets(None).await;
+    unknown.extend(core.backend.directories().into_iter().map(Bucket::of_directory));
     // The origins' lists do not have the regions of their buckets.
     let has_one_region =
         !unknown.iter().chain(view.bmd.iter().map(|(bucket, _)| bucket)).any(Bucket::has_s3_origin);
@@ -28,7 +29,10 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
         let known = view.bmd.iter().map(|(bucket, info)| (bucket, info.created_ns));
         let mut all: Vec<(&Bucket, u64)> = known
             .chain(unknown.iter().map(|bucket| (bucket, 0)))
-            .filter(|(bucket, _)| bucket.namespace.is_global())
+            .filter(|(bucket, _)| {
+                bucket.namespace.is_global()
+                    || bucket.origin_kind() == Some(weir_types::OriginKind::Directory)
+            })
             .filter(|(bucket, _)| {
                 grant.may_see(bucket) && grant.require_some(Access::LIST_OBJECTS, bucket).is_ok()
             })

@@ -163,7 +163,9 @@ async fn find(
         let at = |provider| permit(op, &Bucket::global(provider, name.clone()), &asked.grant);
         let of_origin =
             |denied| Provider::CLOUDS.into_iter().find_map(|origin| at(origin).ok()).ok_or(denied);
-        let _permit = at(Provider::Ais).or_else(of_origin).map_err(S3Error::of)?;
+        let of_directory =
+            |denied| permit(op, &Bucket::of_directory(name.clone()), &asked.grant).or(Err(denied));
+        let _permit = at(Provider::Ais).or_else(of_origin).or_else(of_directory).map_err(S3Error::of)?;
     }
     // DeleteObjects has its keys in the body. The permissions for them are checked later.
     let deleted = (!known && matches!(op, BucketOp::DeleteObjects(_)))

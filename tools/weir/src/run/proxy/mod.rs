@@ -10,6 +10,7 @@
 //! | `identity.rs` | knows the access keys of the run's identity |
 //! | `cli_sessions.rs` | finds those that the AWS CLI has saved |
 //! | `s3.rs` | chooses between the cache and the origin |
+//! | `resume.rs` | continues a response whose cache has ended |
 //! | `hub.rs` | does the same for `HF_ENDPOINT` |
 //! | `direct.rs` | sends a request on |
 
@@ -17,6 +18,7 @@ mod cli_sessions;
 mod direct;
 mod hub;
 mod identity;
+mod resume;
 mod s3;
 mod store;
 mod tls;
@@ -40,6 +42,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
+use tokio::sync::watch;
 use weir_http::HEADER_LINES_MAX;
 use weir_origin::AwsSettings;
 
@@ -70,8 +73,9 @@ const ORIGIN_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) struct Proxy {
     pub(super) address: SocketAddr,
-    /// The port of the cache's node.
+    /// The run's port, and whether a cache serves it.
     cache_port: u16,
+    has_cache: watch::Sender<bool>,
     relay: Relay,
     store: store::Store,
     rules: Rules,
@@ -101,6 +105,7 @@ impl Proxy {
         let proxy = Arc::new(Self {
             address: listener.local_addr()?,
             cache_port,
+            has_cache: watch::Sender::new(true),
             relay: Relay::new(aws.ca_bundle.as_deref()),
             store: store::Store::new(&aws.endpoint).map_err(io::Error::other)?,
             rules,
@@ -123,9 +128,10 @@ impl Proxy {
         &self.tls.certificate
     }
 
-    /// A new cache has a new cluster, which knows no bucket.
-    pub(super) fn forget_cache(&self) {
+    /// Notes that the cache has ended, or that another one serves. A new cache may lack buckets that the last one knew.
+    pub(super) fn note_cache(&self, serves: bool) {
         self.buckets.forget();
+        self.has_cache.send_replace(serves);
     }
 
     /// Prints the warnings that had to wait for the program's end. Returns the directories in which it has written.
@@ -206,8 +212,18 @@ impl Proxy {
         Response::new(whole(Bytes::new()))
     }
 
-    /// A request to the cache's node.
-    async fn ask_cache(&self, mut request: Request, target: &str) -> Option<Response> {
+    /// A request to the cache's node. It does not wait for a restart, because the origin can answer meanwhile.
+    async fn ask_cache(&self, request: Request, target: &str) -> Option<Response> {
+        let mut has_cache = self.has_cache.subscribe();
+        tokio::select! {
+            biased;
+            _ = has_cache.wait_for(|serves| !serves) => None,
+            response = self.wait_for_cache(request, target) => response,
+        }
+    }
+
+    /// A request that waits at the run's port until a cache serves that.
+    async fn wait_for_cache(&self, mut request: Request, target: &str) -> Option<Response> {
         *request.uri_mut() =
             format!("http://{}:{}{target}", Ipv4Addr::LOCALHOST, self.cache_port).parse().ok()?;
         let response = tokio::time::timeout(CACHE_WAIT, self.relay.send(request)).await.ok()?.ok()?;

@@ -20,9 +20,10 @@ use weir_origin::port;
 use weir_types::PassedHeaders;
 
 use super::direct::peek;
+use super::resume::resumable;
 use super::store::{Address, host};
 use super::{Body, ENTRIES_MAX, ORIGIN_WAIT, Proxy, Request, Response, failure, whole};
-use crate::run::cache::{DOMAIN, bucket_creation};
+use crate::run::cache::node::DOMAIN;
 
 #[derive(Default)]
 pub(super) struct Buckets {
@@ -92,9 +93,9 @@ fn parameters(url: &Uri) -> impl Iterator<Item = &str> {
 }
 
 /// The cache's response. `None` if the origin must answer.
-async fn read(proxy: &Proxy, address: &Address, head: &Parts) -> Option<Response> {
-    let mut request = Request::from_parts(head.clone(), Body::default());
-    let headers = request.headers_mut();
+async fn read(proxy: &Arc<Proxy>, address: &Address, head: &Parts) -> Option<Response> {
+    let mut own = head.clone();
+    let headers = &mut own.headers;
     if headers.remove(AUTHORIZATION).is_none() {
         headers.insert(PassedHeaders::UNSIGNED, HeaderValue::from_static("1"));
     } else if !proxy.is_own(&signature(head)?).await {
@@ -104,6 +105,7 @@ async fn read(proxy: &Proxy, address: &Address, head: &Parts) -> Option<Response
     headers.insert(HOST, format!("{}.{DOMAIN}", address.bucket).parse().ok()?);
     let known = known(proxy, &head.uri, address).await?;
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let request = Request::from_parts(own.clone(), Body::default());
     let response = proxy.ask_cache(request, &format!("/{}{query}", address.key)).await?;
     match response.status().as_u16() {
         200 | 206 | 304 => known.is_proven.store(true, Ordering::Relaxed),
@@ -117,7 +119,9 @@ async fn read(proxy: &Proxy, address: &Address, head: &Parts) -> Option<Response
         return None;
     }
     is_allowed.store(true, Ordering::Relaxed);
-    Some(response)
+    let version = head.uri.query().unwrap_or_default().split('&').find(|pair| pair.starts_with("versionId="));
+    let target = format!("/{}{}", address.key, version.map(|pair| format!("?{pair}")).unwrap_or_default());
+    Some(resumable(proxy, own, target, response))
 }
 
 /// Lets the origin judge the client's own request, with a condition that spares the body.
@@ -147,7 +151,8 @@ async fn known(proxy: &Proxy, url: &Uri, address: &Address) -> Option<Arc<Known>
         all.entry((host(url), address.bucket.clone())).or_default().clone()
     };
     let add = async || {
-        let status = act(proxy, Method::POST, &bucket_creation(&address.bucket), "create-bck").await;
+        let target = format!("/v1/buckets/{}?provider=aws&dont_head_remote_bck=true", address.bucket);
+        let status = act(proxy, Method::POST, &target, "create-bck").await;
         status.filter(|status| status.is_success() || *status == StatusCode::CONFLICT).map(drop).ok_or(())
     };
     known.in_cluster.get_or_try_init(add).await.ok()?;
@@ -186,7 +191,6 @@ async fn write(proxy: &Proxy, address: Address, mut request: Request) -> Respons
             address.bucket,
             utf8_percent_encode(key, NON_ALPHANUMERIC)
         );
-        // A cache that has ended is replaced by one that revalidates.
         if act(proxy, Method::DELETE, &target, "evict-listrange").await.is_none() {
             break;
         }
@@ -200,9 +204,13 @@ fn decoded(key: &str) -> String {
 
 /// A call of the node's own API.
 async fn act(proxy: &Proxy, method: Method, target: &str, action: &str) -> Option<StatusCode> {
-    let request = http::Request::builder().method(method).header(CONTENT_TYPE, "application/json");
+    let request = http::Request::builder().method(&method).header(CONTENT_TYPE, "application/json");
     let request = request.body(whole(serde_json::json!({ "action": action }).to_string())).ok()?;
-    let mut response = proxy.ask_cache(request, target).await?;
+    // An eviction must reach the next cache too, which has the same objects.
+    let mut response = match method {
+        Method::DELETE => proxy.wait_for_cache(request, target).await,
+        _ => proxy.ask_cache(request, target).await,
+    }?;
     peek(response.body_mut()).await;
     Some(response.status())
 }

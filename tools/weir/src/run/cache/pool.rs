@@ -1,7 +1,7 @@
-//! How the runs of a job find each other, and learn that the others' programs have ended.
+//! How the hosts of a job find each other, and learn that the others' programs have ended.
 //!
-//! The first run writes its address and a new secret to the shared directory, and founds the cluster. Each run listens on a
-//! *beacon* until its program ends. Nothing is ever sent there: an open beacon tells this job's file from one that a killed job has
+//! The first cache writes its address and a new secret to the shared directory, and founds the cluster. Each cache listens on a
+//! *beacon* until its programs end. Nothing is ever sent there: an open beacon tells this job's file from one that a killed job has
 //! left, and the kernel resets the waiting connections when it closes.
 
 use std::fs::{self, File};
@@ -16,10 +16,10 @@ use nix::net::if_::InterfaceFlags;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::cache::Plan;
-use super::group::Group;
-use super::ports::{Reserved, reserve};
-use super::slot::{at, cache_home, private_dir};
+use crate::run::disk::{at, cache_home, private_dir};
+use crate::run::group::Group;
+use crate::run::plan::Plan;
+use crate::run::ports::{Reserved, reserve};
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How long a beacon may take to accept a connection. It allows for one lost packet.
@@ -33,20 +33,20 @@ pub(super) struct Invitation {
     /// The founder's control port.
     pub(super) seed: SocketAddr,
     pub(super) secret: String,
-    /// The fingerprint of the founder's cache rules. They hold for all reads through the pool.
+    /// The founder's cache rules and directories. They hold for all reads through the pool.
     rules: String,
     /// Its origin and identity. An object's owner fetches it for all hosts.
     identity: String,
 }
 
-/// This run's part in a pool.
+/// This cache's part in a pool.
 pub(super) struct Member {
     pub(super) invitation: Invitation,
     /// Its control port. The data port and the beacon follow.
     pub(super) control: Reserved,
     pub(super) shared_dir: PathBuf,
     beacon: Option<TcpListener>,
-    /// The job's file, if this run has written it.
+    /// The job's file, if this cache has written it.
     file: Option<PathBuf>,
 }
 
@@ -61,14 +61,14 @@ fn beacon_of(control: SocketAddr) -> SocketAddr {
 impl Member {
     /// Founds the pool, or waits until its founder listens.
     pub(super) fn meet(
-        Plan { settings, identity, .. }: &Plan,
+        Plan { settings, identity, rules, directories, .. }: &Plan,
         group: &Group,
         end: Instant,
     ) -> Result<Self, String> {
         let parent = settings.shared_dir.clone().map_or_else(cache_home, Ok)?;
         let shared_dir = private_dir(&parent)?.join("jobs");
         fs::create_dir_all(&shared_dir).map_err(at(&shared_dir))?;
-        let job = hex::encode(&Sha256::digest(format!("{} {}", group.runs, group.name))[..16]);
+        let job = hex::encode(&Sha256::digest(format!("{} {}", group.hosts, group.name))[..16]);
         let member = |invitation, (control, beacon), file| Self {
             invitation,
             control,
@@ -76,12 +76,14 @@ impl Member {
             beacon: Some(beacon),
             file,
         };
-        let rules = settings.rules.fingerprint();
+        let rules = format!("{} {directories:?}", rules.fingerprint());
         loop {
             let (number, invitation) = newest(&shared_dir, &job)?;
             if let Some(invitation) = invitation.filter(|found| connect(beacon_of(found.seed)).is_some()) {
                 if invitation.rules != rules {
-                    return Err("--immutable or --max-age differs from the job's first host".into());
+                    return Err(
+                        "--immutable, --max-age or a directory differs from the job's first host".into()
+                    );
                 }
                 if invitation.identity != *identity {
                     return Err(
@@ -115,14 +117,14 @@ impl Member {
         self.file.is_some()
     }
 
-    /// Tells the other runs that this program has ended.
+    /// Tells the other hosts that the programs of this one have ended.
     pub(super) fn leave(&mut self) {
         self.beacon = None;
         self.file.take().into_iter().for_each(|file| drop(fs::remove_file(file)));
     }
 }
 
-/// Waits until the programs of the runs with these control ports have ended, their hosts are gone, or `gives_up` says so.
+/// Waits until the programs of the hosts with these control ports have ended, their hosts are gone, or `gives_up` says so.
 pub(super) fn wait_for(others: &[SocketAddr], gives_up: &dyn Fn() -> bool) {
     for mut link in others.iter().take_while(|_| !gives_up()).filter_map(|other| connect(beacon_of(*other))) {
         drop(link.set_read_timeout(Some(POLL)));
@@ -153,7 +155,7 @@ fn newest(dir: &Path, job: &str) -> Result<(u32, Option<Invitation>), String> {
     Ok((last, serde_json::from_slice(&text).ok()))
 }
 
-/// Returns whether this run was the first. A link appears with its content, and fails if the name exists, also on NFS.
+/// Returns whether this host was the first. A link appears with its content, and fails if the name exists, also on NFS.
 fn publish(file: &Path, invitation: &Invitation) -> Result<bool, String> {
     let draft = file.with_file_name(format!("draft-{:x}", rand::random::<u64>()));
     let written = File::create_new(&draft).and_then(|to| Ok(serde_json::to_writer(to, invitation)?));
@@ -171,12 +173,13 @@ fn listen(ip: IpAddr) -> Result<(Reserved, TcpListener), String> {
     ports.map(|(beacon, ports)| (ports, beacon)).map_err(|error| format!("cannot listen on {ip}: {error}"))
 }
 
+pub(super) fn host_name() -> Option<String> {
+    Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
+}
+
 /// The address under which the other hosts most likely reach this one.
 fn own_address(group: &Group) -> IpAddr {
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
-    if group.runs <= group.local_runs {
-        return loopback;
-    }
     // Connecting a UDP socket only chooses a route, and sends nothing.
     let towards = |to: SocketAddr| {
         let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
@@ -184,7 +187,7 @@ fn own_address(group: &Group) -> IpAddr {
     };
     let is_usable =
         |ip: &IpAddr| !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let names = group.neighbour.iter().cloned().chain(super::cache::host_name());
+    let names = group.neighbour.iter().cloned().chain(host_name());
     let routed = names.flat_map(|name| (name, 1).to_socket_addrs()).flatten().filter_map(towards);
     let running =
         getifaddrs().into_iter().flatten().filter(|one| one.flags.contains(InterfaceFlags::IFF_RUNNING));
