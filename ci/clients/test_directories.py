@@ -134,7 +134,8 @@ def test_prefetched_and_pinned_files_are_sent_once(undo, tmp_path, files):
     server = FileServer(tmp_path, files)
     node, client = serve(undo, tmp_path, files=undo.enter_context(server.mounted(tmp_path / "nfs")))
     weir(node.url, "prefetch", "-r", "dir://files/train/")
-    weir(node.url, "pin", "dir://files/train-2/")
+    weir(node.url, "cache", "set", "dir://files/train-2/", "--pin")
+    weir(node.url, "prefetch", "dir://files/train-2/")
     assert server.counts()["bytes"] == 9 * MIB + 5
     assert all(read(client, key) == content for key, content in FILES.items() if "/" in key) and server.counts()["bytes"] == 0
 

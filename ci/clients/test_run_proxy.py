@@ -147,9 +147,11 @@ def test_an_immutable_object_is_not_served_to_an_identity_that_the_origin_refuse
         assert site.read(job.s3(signature_version=UNSIGNED)) == ("AccessDenied", False)
     with runs.job(site.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}, flags) as job:
         assert [site.read(job.s3()) for _ in range(2)] == [("SignatureDoesNotMatch", False)] * 2
-    with runs.job(site.env, flags) as job:
-        site.seen()
-        assert ([site.read(job.s3()) for _ in range(3)], site.seen()) == ([(b"old", True)] * 3, [("GET", OWN)])
+    # After a change of identity the cache revalidates the object. The next run lets the origin judge its client's first read.
+    for method in "HEAD", "GET":
+        with runs.job(site.env, flags) as job:
+            site.seen()
+            assert ([site.read(job.s3()) for _ in range(3)], site.seen()) == ([(b"old", True)] * 3, [(method, OWN)])
 
 
 def test_the_keys_of_the_runs_role_are_cached_but_not_those_of_a_narrower_session(site):

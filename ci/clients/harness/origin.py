@@ -352,6 +352,8 @@ async def serve_object(state, writer, method, bucket, key, headers):
         tags.append(f"x-amz-version-id: {o.version}")
     if headers.get("if-match", f'"{o.etag}"').strip('"') not in (o.etag, "*"):
         raise Reply(412, "PreconditionFailed")
+    if headers.get("if-none-match") == "*":
+        raise Reply(304)
     part = byte_range(headers.get("range"), o.size)
     if isinstance(part, Reply):
         raise part

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use rustix::fs::{FileType, OFlags};
+use rustix::fs::{Advice, FileType, OFlags};
 use rustix::io::Errno;
 use weir_ring::Fd;
 use weir_types::{ByteRange, CacheCounts, RangeSpec};
@@ -121,6 +121,8 @@ impl OpenFile {
             asking.open_root()?.open(&asking.key, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY);
         match opened.and_then(|fd| Ok((version_of(&fd)?, fd))) {
             Ok((version, fd)) if version.kind == FileType::RegularFile => {
+                // The kernel would read beyond a range, whose next block another host may own.
+                _ = rustix::fs::fadvise(&fd, 0, None, Advice::Random);
                 Ok(Self { asking: asking.clone(), fd: Some(fd), version })
             }
             // A socket cannot be opened.

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::os::fd::AsFd as _;
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
@@ -63,21 +63,35 @@ impl Guest {
         self.tell(&Told::Say(line.into()));
     }
 
-    /// Ends the process if the run is killed before `start` returns. A pool may wait a minute for its hosts.
-    pub(super) fn unless_killed<T>(&self, start: impl FnOnce() -> T) -> T {
-        let Ok((starting, started)) = UnixStream::pair() else { return start() };
-        thread::scope(|scope| {
+    /// Returns the result of `start`, and the runs that have come meanwhile. A pool may wait a minute for its hosts, so this ends the
+    /// process if the run is killed, and sends away the runs that must be those hosts.
+    pub(super) fn while_starting<T>(&self, door: &UnixListener, start: impl FnOnce() -> T) -> (T, Vec<Self>) {
+        let Ok((starting, started)) = UnixStream::pair() else { return (start(), Vec::new()) };
+        let mut early = Vec::new();
+        let result = thread::scope(|scope| {
             scope.spawn(|| {
-                while let [is_killed, false] = readable([self.stream.as_fd(), started.as_fd()], LOOK) {
+                let sockets = [self.stream.as_fd(), door.as_fd(), started.as_fd()];
+                while let [is_killed, has_guest, false] = readable(sockets, LOOK) {
                     if is_killed {
                         std::process::exit(1);
+                    }
+                    match has_guest.then(|| Self::read(door.accept()?.0)) {
+                        Some(Ok(guest)) if guest.is_surplus(1 + early.len() as u32) => guest.tell(&Told::Full),
+                        Some(Ok(guest)) => early.push(guest),
+                        _ => {}
                     }
                 }
             });
             let result = start();
             drop(starting.shutdown(Shutdown::Write));
             result
-        })
+        });
+        (result, early)
+    }
+
+    /// The pool waits for each host that the launcher has named, also if several of them share this disk.
+    fn is_surplus(&self, others: u32) -> bool {
+        self.plan.pool().is_some_and(|group| others >= group.local_runs)
     }
 
     pub(super) fn serve(self, cache: &Cache) {
@@ -116,8 +130,7 @@ impl Guest {
         if runs.is_closed {
             return None;
         }
-        // The pool waits for each host that the launcher has named, also if several of them share this disk.
-        if self.plan.pool().is_some_and(|group| runs.working >= group.local_runs) {
+        if self.is_surplus(runs.working) {
             self.tell(&Told::Full);
             return None;
         }

@@ -77,7 +77,7 @@ pub(super) fn run(slot: PathBuf) -> Result<(), ToolError> {
     logging::start("warn,tuning=off");
     let first = Guest::read(listener.accept().map_err(failed)?.0).map_err(failed)?;
     let (bell, ringing) = UnixStream::pair().map_err(failed)?;
-    let started = first.unless_killed(|| {
+    let (started, early) = first.while_starting(&listener, || {
         let mut space = Space::open(Slot { dir: slot, lock }, &first.plan)?;
         let nodes = Nodes::start(&first.plan, &mut space, &|line| first.say(line))?;
         Ok(Cache { nodes, space: space.into(), runs: Mutex::default(), started: Instant::now(), bell })
@@ -87,7 +87,7 @@ pub(super) fn run(slot: PathBuf) -> Result<(), ToolError> {
         .map_err(ToolError::Node)?;
     let is_temporary = first.plan.mode == Mode::Uncached;
     thread::scope(|scope| {
-        scope.spawn(|| first.serve(&cache));
+        [first].into_iter().chain(early).for_each(|guest| drop(scope.spawn(|| guest.serve(&cache))));
         loop {
             let [has_guest, is_over] = readable([listener.as_fd(), ringing.as_fd()], TICK);
             if is_over {
