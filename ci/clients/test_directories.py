@@ -26,6 +26,7 @@ MIB = 1 << 20
 FILES = {"a": b"a", "empty": b"", "train/large": data.content("large", 9 * MIB + 1), "train/x y+%=\u0436": b"odd", "train-2/b": b"b"}
 # A link to a file, one by an absolute path, and one to a directory.
 LINKED = {"link": b"a", "absolute": b"a", "alias/b": b"b"}
+UNREACHABLE = ["self", "dangling", "out", "out-absolute", "up", "process"]
 
 
 @pytest.fixture
@@ -81,14 +82,16 @@ def test_s3_clients_read_the_directory_and_nothing_else(undo, tmp_path, files):
     _, client = serve(undo, tmp_path, files=files)
     pages = client.get_paginator("list_objects_v2").paginate(Bucket="files", PaginationConfig={"PageSize": 3})
     listed = [(entry["Key"], entry["Size"]) for page in pages for entry in page.get("Contents", [])]
-    assert listed == sorted((key, len(content)) for key, content in (FILES | LINKED).items())
+    links = [(key, (files / key).lstat().st_size) for key in UNREACHABLE]
+    assert listed == sorted([*links, *((key, len(content)) for key, content in (FILES | LINKED).items())])
     page = client.list_objects_v2(Bucket="files", Prefix="tr", Delimiter="/")
     assert [each["Prefix"] for each in page["CommonPrefixes"]] == ["train-2/", "train/"]
     assert [bucket["Name"] for bucket in client.list_buckets()["Buckets"]] == ["files"]
     for _ in range(2):
         assert {key: read(client, key) for key in FILES | LINKED} == FILES | LINKED
         assert read(client, "train/large", Range="bytes=-5") == FILES["train/large"][-5:]
-    for key in "out", "out-absolute", "up/secret", "../secret", "process/x", "self", "dangling", "pipe", "train", "a/b", "x" * 300:
+    assert {status(read, client, key) for key in UNREACHABLE} == {403}
+    for key in "up/secret", "../secret", "process/x", "alias/absent", "pipe", "train", "a/b", "x" * 300:
         assert status(read, client, key) == 404, key
     assert "Contents" not in client.list_objects_v2(Bucket="files", Prefix="up/")
     assert status(read, client, "secret", tmp_path.name.replace("_", "-")) == 404
@@ -109,7 +112,7 @@ def test_every_change_shows_at_the_next_read(undo, tmp_path, files):
     assert read(client, "a") == b"b"
     (files / "a").unlink()
     (files / "a").symlink_to("../secret")
-    assert status(read, client, "a") == status(read, client, "train-2/b") == 404
+    assert (status(read, client, "a"), status(read, client, "train-2/b")) == (403, 404)
 
 
 def test_a_file_that_is_overwritten_gives_no_mixed_bytes(undo, tmp_path, files):
@@ -168,7 +171,7 @@ def test_a_run_mounts_a_directory_and_a_bucket(env, tmp_path, files, undo):
     server = FileServer(tmp_path, files)
     nfs = undo.enter_context(server.mounted(tmp_path / "nfs"))
     flags = ["--mount", f"{nfs}=data", "--mount", "s3://data/set=set"]
-    script = "cmp data/train/large files/train/large && cat data/a data/alias/b && cat set/* | wc -c; ! touch data/new && ! cat data/out"
+    script = "cmp data/train/large files/train/large && cat data/a data/alias/b && cat set/* | wc -c; ! touch data/new"
     for expected, sent in ("ab3000\n", 9 * MIB + 3), ("ab3000\n", 0):
         done = run(env, "sh", "-c", script, flags=flags)
         assert (done.stdout, messages(done.stderr), server.counts()["bytes"]) == (expected, [], sent)
@@ -179,8 +182,27 @@ def test_a_run_mounts_a_directory_and_a_bucket(env, tmp_path, files, undo):
 
 
 def test_a_directory_can_be_mounted_over_itself(env, files):
-    done = run(env, "cat", files / "train-2/b", flags=["--mount", f"{files}={files}"])
-    assert (done.stdout, summary(done.stderr)["origin"]) == ("b", "1 B")
+    (files / "train-2/script").write_text("#!/bin/sh\ncat b\n")
+    done = run(env, "./script", flags=["--mount", f"..={files}"], before=["env", "-C", files / "train-2"])
+    assert (done.stdout, summary(done.stderr)["origin"]) == ("b", "17 B")
+    assert run(env, "cat", "a", flags=["--mount", ".=."], before=["env", "-C", files]).stdout == "a"
+
+
+@pytest.mark.parametrize("is_immutable", [False, True])
+def test_a_link_that_leads_outside_fails_its_reader(env, files, is_immutable):
+    done = run(env, "sh", "-c", "cat data/ou*", flags=["--mount", f"{files}=data", *["--immutable", files] * is_immutable], status=1)
+    assert done.stdout == "" and "data/out: Permission denied" in done.stderr and "leads outside" in done.stderr
+
+
+def test_an_inner_run_hides_the_mount_of_the_outer_one(env, files):
+    inner = runs.command("cat", "data/b", flags=["--mount", f"{files}/train-2=data"])
+    done = run(env, "sh", "-c", '"$@" && cat data/a', "sh", *inner, flags=["--mount", f"{files}=data"])
+    assert (done.stdout, messages(done.stderr)) == ("ba", [])
+
+
+def test_the_output_of_find_is_prefetched(env, files):
+    done = run(env, "sh", "-c", f"find {files}/train* | grep -v loop | weir prefetch --from -", flags=["--immutable", files])
+    assert "fetched 3 of 5 keys" in done.stdout
 
 
 @pytest.mark.parametrize("killed", ["the run", "its group", "every process"])
@@ -235,6 +257,8 @@ def test_a_mount_that_cannot_work_is_refused_before_the_program_starts(env, tmp_
                         ("s3://absent=data", "cannot mount s3://absent"), (str(files), "SOURCE=PATH")]:
         done = subprocess.run(runs.command("echo", "ran", flags=["--mount", flag]), env=env, cwd=tmp_path, capture_output=True, text=True)
         assert done.returncode and not done.stdout and cause in done.stderr, done.stderr
+    (tmp_path / "data").mkdir()
+    assert "name its source" in run(env, "true", flags=["--mount", f"{files}=data", "--immutable", "data"], status=2).stderr
     without_fuse = ["unshare", "--mount", "sh", "-c", 'mount --bind -o nodev /dev/null /dev/fuse && exec "$@"', "sh"]
     assert "a bucket has no other path" in run(env, "true", flags=["--mount", "s3://data=data"], before=without_fuse, status=1).stderr
 

@@ -88,15 +88,15 @@ def test_each_run_has_its_own_rules(origin, env):
 def test_a_run_never_reads_with_the_key_of_another(scratch, tmp_path, is_parallel):
     with minio(scratch) as url, contextlib.ExitStack() as first:
         direct(url).create_bucket(Bucket="data")
-        direct(url).put_object(Bucket="data", Key="secret", Body=b"secret")
+        direct(url).put_object(Bucket="data", Key="key", Body=b"confidential")
         env = runs.variables(url, tmp_path)
-        assert read(first.enter_context(runs.job(env, IMMUTABLE)).s3(), "secret") == b"secret"
+        assert read(first.enter_context(runs.job(env, IMMUTABLE)).s3(), "key") == b"confidential"
         if not is_parallel:
             first.close()
         for change in {"AWS_SECRET_ACCESS_KEY": "wrong"}, {"AWS_ACCESS_KEY_ID": "other"}, {"AWS_ACCESS_KEY_ID": ""}:
-            script = f'{runs.CURL} $AWS_ENDPOINT_URL/data/secret; curl -s $WEIR_ENDPOINT/data/secret; "$0" cat s3://data/secret; true'
-            assert "secret<" in (out := run(env | change, "sh", "-c", script, binary(), flags=IMMUTABLE).stdout) or "Error" in out
-            assert not out.endswith("secret") and ">secret<?" not in out and not out.startswith("secret")
+            script = f"{runs.CURL} $AWS_ENDPOINT_URL/data/key; curl -s $WEIR_ENDPOINT/data/key; weir cat s3://data/key; true"
+            out = run(env | change, "sh", "-c", script, flags=IMMUTABLE).stdout
+            assert out.count("<Error>") == 2 and "confidential" not in out
 
 
 def test_a_notebook_loses_no_call_while_other_runs_come_and_go(origin, env, tmp_path):

@@ -46,6 +46,16 @@ pub fn attach(
         }
         old.detach()?;
     }
+    attach_over(source, dir, is_writable, options)
+}
+
+/// As [`attach`], but it hides another mount of Weir on `dir`.
+pub fn attach_over(
+    source: &str,
+    dir: &Path,
+    is_writable: bool,
+    options: &[&str],
+) -> Result<(File, Attached), MountError> {
     let device = match by_system_call(source, dir, is_writable, options) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             by_helper(source, dir, is_writable, options)?

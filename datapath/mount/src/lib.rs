@@ -34,7 +34,7 @@ mod supervise;
 mod upkeep;
 mod worker;
 
-pub use attach::{Attached, attach};
+pub use attach::{Attached, attach, attach_over};
 pub use client::check;
 pub use failure::MountError;
 pub use recovery::{claim_staging, release_staging};

@@ -165,7 +165,7 @@ fn advice(code: &str, status: u16) -> &'static str {
 /// See [`OriginError::refusal`].
 fn for_client(status: u16, code: &str) -> (u16, &str) {
     match code {
-        "" if status == 403 => (403, "AccessDenied"),
+        "" | "EACCES" if status == 403 => (403, "AccessDenied"),
         // The node's clients would take such a code for one about their own credentials.
         code if classify(status, code).rejects_credentials => (403, "AccessDenied"),
         _ if status == 501 => (501, "NotImplemented"),

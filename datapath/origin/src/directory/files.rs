@@ -71,7 +71,8 @@ impl Asking {
 }
 
 impl Top<'_> {
-    /// Opens a key, or the directory itself if that is empty. A symbolic link that leads outside counts as absent.
+    /// Opens a key, or the directory itself if that is empty. A symbolic link that leads outside is denied, as is a broken one, so
+    /// that the two cannot be told apart.
     pub(super) fn open(&self, key: &str, flags: OFlags) -> io::Result<Fd> {
         if !key.is_empty() && key.split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err(ErrorKind::NotFound.into());
@@ -87,7 +88,23 @@ impl Top<'_> {
             link.extend(key.split('/'));
             Some(link.canonicalize().ok()?.strip_prefix(root).ok()?.to_owned())
         };
-        self.open_without_links(resolved().ok_or(ErrorKind::NotFound)?, flags)
+        match resolved() {
+            Some(path) => self.open_without_links(path, flags),
+            None if self.link(key).is_none() => Err(ErrorKind::NotFound.into()),
+            None => Err(io::Error::new(
+                ErrorKind::PermissionDenied,
+                "this symbolic link is broken, or leads outside the directory",
+            )),
+        }
+    }
+
+    /// The attributes of a symbolic link itself.
+    fn link(&self, key: &str) -> Option<Version> {
+        let (parent, name) = key.rsplit_once('/').unwrap_or(("", key));
+        let parent = self.open(parent, OFlags::PATH | OFlags::DIRECTORY).ok()?;
+        Version::at(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
+            .ok()
+            .filter(|found| found.kind == FileType::Symlink)
     }
 
     fn open_without_links(&self, path: PathBuf, flags: OFlags) -> io::Result<Fd> {
@@ -96,27 +113,31 @@ impl Top<'_> {
         sys::openat2(&self.dir, &path, OpenHow::beneath(flags.bits().cast_signed()))
     }
 
-    /// The attributes of a key, as the kernel has them cached. `None` if it is absent.
+    /// The attributes of a key, as the kernel has them cached. `None` if it is absent. A link that cannot be followed shows as a file,
+    /// so that a program fails at it instead of missing a part of its dataset.
     pub(super) fn look(&self, key: &str) -> io::Result<Option<Version>> {
         match self.open(key, OFlags::PATH).and_then(|file| Version::cached(&file)) {
             Err(error) if self.asking.failure(&error).is_absence() => Ok(None),
-            found => found.map(Some),
+            Err(error) => {
+                self.link(key).map(|link| Some(Version { kind: FileType::RegularFile, ..link })).ok_or(error)
+            }
+            Ok(found) => Ok(Some(found)),
         }
     }
 }
 
 impl Version {
     pub(super) fn cached(file: &impl AsFd) -> io::Result<Self> {
-        Self::of(file, AtFlags::empty())
+        Self::at(file, "", AtFlags::empty())
     }
 
     /// Asks the file server.
     pub(super) fn current(file: &impl AsFd) -> io::Result<Self> {
-        Self::of(file, AtFlags::STATX_FORCE_SYNC)
+        Self::at(file, "", AtFlags::STATX_FORCE_SYNC)
     }
 
-    fn of(file: &impl AsFd, flags: AtFlags) -> io::Result<Self> {
-        let found = rustix::fs::statx(file, c"", flags | AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS)?;
+    fn at(file: &impl AsFd, name: &str, flags: AtFlags) -> io::Result<Self> {
+        let found = rustix::fs::statx(file, name, flags | AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS)?;
         let time = |stamp: StatxTimestamp| (stamp.tv_sec, stamp.tv_nsec);
         Ok(Self {
             kind: FileType::from_raw_mode(found.stx_mode.into()),

@@ -163,7 +163,7 @@ impl Asking {
             ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidFilename => about.absent(),
             ErrorKind::StaleNetworkFileHandle => about.changed(),
             ErrorKind::PermissionDenied => {
-                OriginError::Denied { place: about.place(), status: 403, code: "AccessDenied".into(), got }
+                OriginError::Denied { place: about.place(), status: 403, code: "EACCES".into(), got }
             }
             _ => OriginError::Failed { place: about.place(), status: 503, code: String::new(), got },
         }

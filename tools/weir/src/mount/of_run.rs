@@ -9,6 +9,7 @@ use nix::sys::prctl::{set_name, set_pdeathsig};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, getgid, getppid, getuid};
 use weir_mount::Attached;
+use weir_types::OriginKind;
 
 use super::plan::Plan;
 use super::processes::{self, Role};
@@ -41,7 +42,8 @@ impl Checked {
             lifetime: (!is_immutable).then_some(TTL),
             memory_bytes: MEMORY_BYTES,
             owner: (getuid().as_raw(), getgid().as_raw()),
-            file_mode: 0o644,
+            // A mount has one mode. This one lets scripts run, and makes no copy of a private file public.
+            file_mode: if source.bucket.origin_kind() == Some(OriginKind::Directory) { 0o700 } else { 0o644 },
             checks_modes: false,
         };
         revision::pin(&mut plan)?;
@@ -51,10 +53,12 @@ impl Checked {
         Ok(Self(plan))
     }
 
-    /// Returns when the mount answers. The keeper reaps its processes.
-    pub(crate) fn attach(self, dir: PathBuf) -> Result<Attached, ToolError> {
+    /// Returns when the mount answers. The keeper reaps its processes. In a namespace of its own, a run hides the mount of an
+    /// enclosing one.
+    pub(crate) fn attach(self, dir: PathBuf, is_private: bool) -> Result<Attached, ToolError> {
+        let attach = if is_private { weir_mount::attach_over } else { weir_mount::attach };
         let (state, (device, attached)) =
-            (weir_mount::new_state()?, weir_mount::attach(&self.0.source, &dir, false, &[])?);
+            (weir_mount::new_state()?, attach(&self.0.source, &dir, false, &[])?);
         let plan = Plan { dir, device: attached.device.clone(), ..self.0 };
         let mut command = plan.command(Role::OfRun);
         command.env("WEIR_LOG", std::env::var_os("WEIR_LOG").unwrap_or("warn".into())).process_group(0);

@@ -52,16 +52,34 @@ impl FromStr for Flag {
         let parts = text.rsplit_once('=').filter(|(source, path)| !source.is_empty() && !path.is_empty());
         let (source, path) =
             parts.ok_or("expected SOURCE=PATH, as in /lustre/imagenet=data or s3://data/train=data")?;
-        let (source, path): (Source, _) = (source.parse()?, source::expand_home(path));
+        let (source, path): (Source, _) = (
+            source.parse()?,
+            std::path::absolute(source::expand_home(path)).map_err(|error| error.to_string())?,
+        );
         if source.path().is_some_and(|path| !path.is_dir()) {
             return Err("expected a directory before the equals sign".into());
         }
         let name =
             path.file_name().ok_or("expected the name of a new or empty directory after the equals sign")?;
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let parent = path.parent().unwrap_or(&path);
         let path = parent.canonicalize().map_err(disk::at(parent))?.join(name);
         path.to_str().map(|_| Self { source, path: path.clone() }).ok_or("expected a path in UTF-8".into())
     }
+}
+
+/// Refuses the path of a mount in another flag, where it would name the empty directory below that mount.
+pub(super) fn expect_sources<'s>(
+    flags: &[Flag],
+    named: impl Iterator<Item = &'s Source>,
+) -> Result<(), ToolError> {
+    let is_mount_point =
+        |path: &&Path| flags.iter().any(|flag| flag.path == *path && flag.source.path() != Some(path));
+    named.filter_map(Source::path).find(is_mount_point).map_or(Ok(()), |path| {
+        Err(ToolError::Call(format!(
+            "{} is the path of a mount: name its source for --immutable and --prefetch",
+            path.display()
+        )))
+    })
 }
 
 /// Checks the flags before anything has started.
@@ -158,6 +176,12 @@ impl Mounts {
                 original.display()
             ));
         }
+        // The working directory would stay below a mount that hides it.
+        if let Some(dir) =
+            std::env::current_dir().ok().filter(|dir| all.iter().any(|wanted| dir.starts_with(&wanted.path)))
+        {
+            std::env::set_current_dir(&dir).map_err(ToolError::file(&dir))?;
+        }
         Ok(mounts)
     }
 
@@ -190,7 +214,7 @@ impl Mounts {
         // A mount whose processes are gone has no attributes.
         let dir = wanted.path.canonicalize().unwrap_or_else(|_| wanted.path.clone());
         Ok(checked
-            .attach(dir)
+            .attach(dir, is_private)
             .map(|attached| self.attached.push(attached))
             .map_err(|error| error.to_string()))
     }

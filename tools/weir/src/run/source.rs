@@ -9,8 +9,8 @@ use weir_types::{Bucket, Provider, directory_name, hub};
 
 use crate::uri::{Uri, expect_no_pattern};
 
-const FORM: &str =
-    "expected a bucket, directory or object at S3 or the Hugging Face Hub, as in s3://data/train/, or a path";
+const FORM: &str = "expected a bucket, directory or object at S3 or the Hugging Face Hub, as in s3://data/train/, or an existing path. \
+     For a mount, name its source";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Source {

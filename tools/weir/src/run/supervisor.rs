@@ -38,6 +38,7 @@ pub(super) fn run(
         program::exec(&words);
     }
     _ = set_name(keeper::SUPERVISOR_NAME);
+    mounts::expect_sources(&mount, rules.immutable.iter().chain(&prefetch))?;
     let directories =
         source::directories(mount.iter().map(|flag| &flag.source), rules.immutable.iter().chain(&prefetch));
     let rules = rules.rules(&directories)?;

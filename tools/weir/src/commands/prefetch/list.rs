@@ -12,7 +12,7 @@ use weir_types::limits::COMMAND_BYTES_MAX;
 use weir_types::{Bucket, ObjectName};
 
 use super::lines::Lines;
-use super::paths::Directories;
+use super::paths::{Directories, UNKNOWN};
 use crate::commands::jobs::Waiting;
 use crate::commands::{Context, job, parallel};
 use crate::error::ToolError;
@@ -33,6 +33,7 @@ struct Loader<'c> {
     context: Context,
     latest: bool,
     bar: &'c Parts,
+    directories: &'c Directories<'c>,
     /// The number of keys in the list, as far as it is known.
     all: usize,
     waiting: BTreeMap<Bucket, Vec<String>>,
@@ -64,6 +65,7 @@ pub(super) fn run(
         context: Context { client: context.client.clone(), output: context.output, progress: false },
         latest,
         bar: &bar,
+        directories,
         all,
         waiting: BTreeMap::new(),
         waiting_size: (0, 0),
@@ -93,9 +95,17 @@ pub(super) fn run(
     loader.wait_until_at_most(0)?;
     bar.end();
     let Loader { all, failed, fetched, .. } = loader;
+    let spared = all.saturating_sub(failed + fetched.objects as usize);
     context.output.result(
         &json!({ "keys": all, "objects": fetched.objects, "bytes": fetched.bytes, "failed": failed }),
-        |out| writeln!(out, "fetched {} of {all} keys, {}", fetched.objects, size(fetched.bytes)),
+        |out| {
+            writeln!(
+                out,
+                "fetched {} of {all} keys, {}; {spared} needed no download",
+                fetched.objects,
+                size(fetched.bytes)
+            )
+        },
     )?;
     match failed == 0 || waiting.allow_gaps {
         true => Ok(()),
@@ -113,6 +123,7 @@ fn object_in(line: &str, base: Option<&Uri>, directories: &Directories<'_>) -> R
         (Some(uri), _) => uri,
         _ if as_uri.is_some() => line.parse()?,
         (None, Some(base)) => Uri { bucket: base.bucket.clone(), name: format!("{}{}", base.name, line.strip_prefix("./").unwrap_or(line)) },
+        (None, None) if line.starts_with('/') => return Err(format!("it {UNKNOWN}")),
         (None, None) => return Err("expected a URI. For a list of keys, name their bucket, as in `weir prefetch s3://data --from FILE`".into()),
     };
     if !uri.bucket.is_remote() {
@@ -186,7 +197,9 @@ impl Loader<'_> {
             self.done += names.len();
             if let Some(left_out) = status.left_out {
                 for Gap { name, why } in self.name_all(&bucket, names, left_out.count, left_out.first)? {
-                    self.fail(&format!("{bucket}/{name}"), &format!("{why}{}", advice(&name)));
+                    if !self.directories.is_directory(&bucket, &name) {
+                        self.fail(&format!("{bucket}/{name}"), &format!("{why}{}", advice(&name)));
+                    }
                 }
             }
             self.show();

@@ -76,7 +76,9 @@ impl Guest {
                         std::process::exit(1);
                     }
                     match has_guest.then(|| Self::read(door.accept()?.0)) {
-                        Some(Ok(guest)) if guest.is_surplus(1 + early.len() as u32) => guest.tell(&Told::Full),
+                        Some(Ok(guest)) if guest.is_surplus(1 + early.len() as u32) => {
+                            guest.tell(&Told::Full)
+                        }
                         Some(Ok(guest)) => early.push(guest),
                         _ => {}
                     }
@@ -186,7 +188,7 @@ impl Guest {
             (waits.join().ok().flatten(), totals)
         });
         if !self.plan.is_quiet {
-            report::lines(&self.plan, &nodes, &waits.unwrap_or_default(), &written, totals)
+            report::lines(&self.plan, (&nodes, id), &waits.unwrap_or_default(), &written, totals)
                 .iter()
                 .for_each(|line| self.say(line));
         }

@@ -92,7 +92,7 @@ pub(super) fn totals(node: &Node, seat: &mut Seat, clusters: &[Client]) -> Optio
 /// The lines at the end of a run. `written` has the directories in which its program has written.
 pub(super) fn lines(
     plan: &Plan,
-    nodes: &[&Node],
+    (nodes, run): (&[&Node], u64),
     waits: &[WaitsJson],
     written: &BTreeSet<String>,
     totals: Option<Totals>,
@@ -108,7 +108,12 @@ pub(super) fn lines(
     };
     let mut lines = Vec::from_iter(waits.iter().take(BRIEF_MAX).map(advice));
     let Some(all) = totals else { return [lines, vec!["the cache has no figures".into()]].concat() };
-    if all.hits + all.misses + all.sent_bytes + all.origin_bytes == 0 && plan.directories.is_empty() {
+    let has_prefetched =
+        nodes.iter().filter_map(|node| node.runs().get(run)).any(|run| !run.prefetches.lock().is_empty());
+    if all.hits + all.misses + all.sent_bytes + all.origin_bytes == 0
+        && plan.directories.is_empty()
+        && !has_prefetched
+    {
         lines.push(format!(
             "nothing was read through the cache. A client bypasses it if it uses another store than {}, uses another key, or \
              ignores the proxy variables, as pyarrow does: see \"Which calls are cached\" in the guide to weir run",
