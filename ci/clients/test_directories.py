@@ -93,7 +93,7 @@ def test_s3_clients_read_the_directory_and_nothing_else(undo, tmp_path, files):
     assert {status(read, client, key) for key in UNREACHABLE} == {403}
     for key in "up/secret", "../secret", "process/x", "alias/absent", "pipe", "train", "a/b", "x" * 300:
         assert status(read, client, key) == 404, key
-    assert "Contents" not in client.list_objects_v2(Bucket="files", Prefix="up/")
+    assert status(client.list_objects_v2, Bucket="files", Prefix="up/") == 403
     assert status(read, client, "secret", tmp_path.name.replace("_", "-")) == 404
     for change in client.put_object, client.delete_object, client.create_multipart_upload:
         assert status(change, Bucket="files", Key="a") in {403, 405, 501}

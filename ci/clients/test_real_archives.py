@@ -205,3 +205,17 @@ def test_a_batch_reads_a_compressed_shard_once(start):
         got = [content for _, content in shards.members(bucket.batch([("s.tgz", name) for name in order]).read())]
         assert got == [files.get(name, b"") for name in order]
         assert 0 < unpacked_bytes(node) - before < 1.1 * len(files) * size
+
+
+def test_single_members_in_order_read_a_compressed_shard_once(start):
+    node = start("in-order", shards=1)
+    bucket = Bucket(node.url, "b").create()
+    for version in range(2):
+        files = {f"{number}.bin": data.content(f"{version} {number}", [0, 700_000, 4000, 1][number % 4]) for number in range(100)}
+        bucket.put("s.tgz", packed := tar(files.items(), "w:gz", compresslevel=0))
+        bucket.get("s.tgz", archpath="0.bin")
+        before = unpacked_bytes(node)
+        # It skips members, goes back once, and leaves a paused stream to the next version.
+        for name in *(name for name in files if "7" not in name), "2.bin":
+            assert bucket.get("s.tgz", archpath=name) == files[name]
+        assert unpacked_bytes(node) - before < 5 * len(packed)

@@ -127,6 +127,11 @@ impl Client {
         self.waiting(Duration::from_secs(1))
     }
 
+    /// A clone that routes by the cluster map, as conditional writes need.
+    pub fn routing(&self) -> Self {
+        Self { options: Options { routing: Routing::Map, ..self.options }, ..self.clone() }
+    }
+
     /// A clone with another [`Options::retry`].
     pub fn retrying(&self, retry: Retry) -> Self {
         Self { options: Options { retry, ..self.options }, ..self.clone() }

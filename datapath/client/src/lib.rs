@@ -14,9 +14,11 @@
 //! | `download.rs` | resumed reads of one version |
 //! | `fork.rs` | state that is safe across `fork` |
 //! | `api/` | typed calls |
+//! | `bulk/` | transfers, copies and deletions of many objects |
 //! | `reader/` | batched and parallel reads, and prefetch |
 
 pub mod api;
+pub mod bulk;
 mod client;
 mod download;
 mod endpoint;

@@ -4,6 +4,7 @@
 //! This crate knows no kind of document. It ignores attributes and namespaces, and expands no custom entity.
 
 use quick_xml::Reader;
+pub use quick_xml::escape::escape;
 use quick_xml::events::{BytesRef, Event};
 
 /// Upper limit for nested elements of a response. S3's deepest one has four levels.

@@ -7,6 +7,7 @@ use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use weir_client::bulk::Changes;
 use weir_client::reader::{self, Failure, Version, parse};
 use weir_client::{Error, Method, Options, Profile, Sources, Uri, api};
 
@@ -136,9 +137,7 @@ impl Client {
 
     fn copy(&self, py: Python<'_>, source: &str, destination: &str) -> PyResult<String> {
         let to = parse(destination).map_err(exception)?;
-        self.about(py, source, |client, from| {
-            client.copy_current((&from.bucket, &from.name), (&to.bucket, &to.name))
-        })
+        self.about(py, source, |client, from| Changes::of(client).copy_current(from, &to))
     }
 
     fn _send_s3(
@@ -167,10 +166,7 @@ impl Client {
     }
 
     fn _backing_bucket(&self, py: Python<'_>, uri: &str) -> PyResult<String> {
-        self.about(py, uri, |client, uri| {
-            let map = client.fetch_map(&client.gateway()?, &uri.bucket, &[])?;
-            Ok(map.bucket.as_ref().unwrap_or(&uri.bucket).to_string())
-        })
+        self.about(py, uri, |client, uri| Ok(client.backing_bucket(&uri.bucket)?.to_string()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The module `weir._native`, a thin binding of `weir-client`. `weir/_native.pyi` documents its calls.
 
 mod buffer;
+mod bulk;
 mod call;
 mod client;
 mod dataset;
@@ -11,6 +12,7 @@ mod _native {
     #[pymodule_export]
     use crate::{
         buffer::Buffer,
+        bulk::Bulk,
         call::ChangedError,
         client::{Append, Client, Info, Item, Upload},
         dataset::{Index, Prefetch, Schedule},

@@ -118,6 +118,23 @@ class Client:
         """The canonical URI of the bucket that has the objects."""
 
 @final
+class Bulk:
+    """Works on many objects in parallel, and ends at the first error.
+
+    `progress` gets the number of a file, and its bytes so far with its size, or `None` at its end. Any thread may call it.
+    """
+
+    def __new__(cls, client: Client, progress: Callable[[int, tuple[int, int] | None], None] | None = None) -> Self: ...
+    def get(self, pairs: Sequence[tuple[str, str]]) -> list[int]:
+        """Returns the numbers of the objects that are missing or denied."""
+
+    def put(self, pairs: Sequence[tuple[str, str]]) -> None: ...
+    def write(self, pairs: Sequence[tuple[str, ReadableBuffer]]) -> None: ...
+    def copy(self, pairs: Sequence[tuple[str, str]]) -> None: ...
+    def delete(self, uris: Sequence[str]) -> None:
+        """A missing object is no error, but a missing bucket is."""
+
+@final
 class Router:
     """The cluster map for `weir.route`. The variables override the environment, and an empty value unsets one."""
 

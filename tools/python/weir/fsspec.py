@@ -28,7 +28,9 @@ from fsspec.utils import stringify_path
 
 from weir import ChangedError, Client, Info, Item
 from weir._mapper import WeirMap
+from weir._native import Bulk
 from weir._options import OBJECT, OPEN_TO_READ, OPEN_TO_WRITE, TEXT, WRITE, expect_known, headers_of, headers_of_copy, without_text
+from weir._progress import reporter
 from weir._s3 import S3Object
 from weir._transaction import WriteTransaction
 from weir._writer import Parts, TextWriter, Writer
@@ -46,6 +48,15 @@ Entry = dict[str, Any]
 # A path or a URI, and the bounds of a slice.
 Range = tuple[str, int | None, int | None]
 T = TypeVar("T")
+
+
+class Plan(list[tuple[str, Any]]):
+    """Sources with their destinations. `found` has the entries that fsspec has expanded its arguments to, if it has."""
+
+    found: dict[str, Entry] | None = None
+
+    def has(self, source: str, kind: str) -> bool:
+        return bool(self.found and self.found.get(source, {}).get("type") == kind)
 
 
 class WeirFileSystem(AbstractFileSystem):
@@ -164,16 +175,30 @@ class WeirFileSystem(AbstractFileSystem):
         return found if detail else list(found)
 
     def _tree(self, path: str, maxdepth: int | None, prefix: str = "") -> dict[str, Entry]:
-        path, entries = self._strip_protocol(path), []
+        def listed() -> list[Entry]:
+            with contextlib.suppress(FileNotFoundError):
+                return list(self._below(path, maxdepth, prefix))
+            return []
+
+        path = self._strip_protocol(path)
+        own, entries = _in_parallel(lambda ask: ask(), [lambda: _split(path)[1] and self._try_stat(_uri(path)), listed])
         with contextlib.suppress(FileNotFoundError):
-            entries.append(self._look_up(path))
-        if entries:
-            entries += self._below(path, maxdepth, prefix)
+            entries.append(_entry(path, own) if isinstance(own, Info) else _entry(path) if entries else self._look_up(path))
         if prefix:
             entries = [entry for entry in entries if entry["name"].startswith(f"{path}/{prefix}" if path else prefix)]
         # An object takes precedence over a directory of the same name.
         entries.sort(key=lambda entry: (entry["name"], entry["type"] == "file"))
         return {entry["name"]: entry for entry in entries if entry["name"]}
+
+    def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
+        """Lists only the names that begin as the pattern does."""
+        if begins := re.match(r"[^*?[]*/([^*?[/]+)[*?[]", self._strip_protocol(path)):
+            options.setdefault("prefix", begins[1])
+        return super().glob(path, maxdepth, **options)
+
+    def du(self, path: str, total: bool = True, maxdepth: int | None = None, withdirs: bool = False, **options: Any) -> Any:
+        sizes = {name: entry["size"] for name, entry in self.find(path, maxdepth, withdirs, detail=True, **options).items()}
+        return sum(sizes.values()) if total else sizes
 
     def walk(self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **options: Any) -> Any:
         expect_known(options, ("detail", "refresh"))
@@ -191,22 +216,27 @@ class WeirFileSystem(AbstractFileSystem):
         # fsspec's `cat` and `get` pass all their options here, and then to the call that acts on them.
         expect_known(options, OPEN_TO_READ | {"start", "end", "plan"})
         omitted = ("marker",) if withdirs else ("marker", "directory")
-        names = [name for name, entry in self._expand(path, recursive, maxdepth, assume_literal).items() if entry["type"] not in omitted]
+        found = self._expand(path, recursive, maxdepth, assume_literal)
+        if isinstance(plan := options.get("plan"), Plan):
+            plan.found = found
+        names = [name for name, entry in found.items() if entry["type"] not in omitted]
         if path and not names and not withdirs:
             raise _error(errno.ENOENT, path)
         return sorted(names)
 
     def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None, is_literal: bool = False) -> dict[str, Entry]:
         """The paths that arguments select. An existing path is never a pattern, so `rm("a[1]")` spares `a1`."""
-        found: dict[str, Entry] = {}
-        for path in map(self._strip_protocol, _each(paths)):
-            if not is_literal and has_magic(path) and (has_magic(_split(path)[0]) or not self.exists(path)):
-                found |= (matches := self.glob(path, maxdepth=maxdepth, detail=True))
-                for name, entry in matches.items():
-                    if recursive and maxdepth != 1 and entry["type"] == "directory":
-                        found |= self._tree(name, maxdepth and maxdepth - 1)
-            else:
-                found |= self._tree(path, maxdepth) if recursive else {path: {"type": None}}
+        def select(path: str) -> dict[str, Entry]:
+            if is_literal or not has_magic(path) or not has_magic(_split(path)[0]) and self.exists(path):
+                return self._tree(path, maxdepth) if recursive else {path: {"type": None}}
+            found: dict[str, Entry] = dict(matches := self.glob(path, maxdepth=maxdepth, detail=True))
+            for name, entry in matches.items():
+                if recursive and maxdepth != 1 and entry["type"] == "directory":
+                    found |= self._tree(name, maxdepth and maxdepth - 1)
+            return found
+
+        named = list(map(self._strip_protocol, _each(paths)))
+        found = {name: entry for some in (_in_parallel if recursive else map)(select, named) for name, entry in some.items()}
         if paths and not found:
             raise _error(errno.ENOENT, paths)
         return found
@@ -362,6 +392,16 @@ class WeirFileSystem(AbstractFileSystem):
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=_is_exclusive(mode), **options)
 
+    def pipe(self, path: Any, value: Any = None, **options: Any) -> None:
+        if isinstance(path, dict) and self._is_plain_write(options):
+            contents = {_uri(self._strip_protocol(name)): data for name, data in path.items()}
+            Bulk(self.client).write(list(contents.items()))
+        else:
+            super().pipe(path, value, **options)
+
+    def _is_plain_write(self, options: dict[str, Any]) -> bool:
+        return not (options or self._default_headers or self._running_transaction())
+
     def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
         if not truncate:
             self._expect_independent("touch", path)
@@ -383,7 +423,11 @@ class WeirFileSystem(AbstractFileSystem):
         plan: list[tuple[str, str]] = []
         super().put(lpath, rpath, recursive, maxdepth=maxdepth, plan=plan)
         _refuse_clashes(plan, os.path.isfile)
-        super().put(*_unzip(plan), callback=callback, **options)
+        if not self._is_plain_write(options):
+            return super().put(*_unzip(plan), callback=callback, **options)  # type: ignore[no-any-return]
+        files = [(os.fspath(source), path) for source, path in plan if not os.path.isdir(source)]
+        callback.set_size(len(files))
+        Bulk(self.client, reporter(callback, files)).put([(source, _uri(path)) for source, path in files])
 
     def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
         expect_known(options, OPEN_TO_READ | {"callback", "outfile"})
@@ -396,17 +440,28 @@ class WeirFileSystem(AbstractFileSystem):
         self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
     ) -> None:
         expect_known(options, OPEN_TO_READ)
-        plan: list[tuple[str, Any]] = []
+        plan = Plan()
         super().get(rpath, lpath, recursive, maxdepth=maxdepth, plan=plan)
         if recursive:
-            _refuse_markers(self._expand(rpath, recursive, maxdepth))
+            _refuse_markers(plan.found or self._expand(rpath, recursive, maxdepth))
         local = [(source, Path(path)) for source, path in plan if isinstance(path, str | os.PathLike)]
         for source, path in local:
             if ".." in path.parts and ".." in source.split("/"):
                 raise ValueError(f"{source}: the '..' in this key would place its copy in another directory")
         local = [(source, path.resolve()) for source, path in local]
         _refuse_clashes(local, self.isfile, ((source, parent) for source, path in local for parent in path.parents))
-        super().get(*_unzip(plan), callback=callback, **options)
+        if options or len(local) < len(plan):
+            return super().get(*_unzip(plan), callback=callback, **options)  # type: ignore[no-any-return]
+        files = []
+        for source, path in plan:
+            if plan.has(source, "directory") or not _split(source)[1] and self.isdir(source):
+                os.makedirs(path, exist_ok=True)
+            else:
+                files.append((source, os.fspath(path)))
+        callback.set_size(len(files))
+        left = Bulk(self.client, reporter(callback, files)).get([(_uri(source), path) for source, path in files])
+        # Each of these is a directory, or raises.
+        _in_parallel(lambda number: self.get_file(*files[number]), left)
 
     def _running_transaction(self) -> WriteTransaction | None:
         return self._transaction if self._intrans else None
@@ -426,17 +481,22 @@ class WeirFileSystem(AbstractFileSystem):
     def copy(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **options: Any
     ) -> None:
-        headers_of_copy(options)
+        headers = self._default_headers | headers_of_copy(options)
         self._expect_independent("cp", path1)
-        plan: list[tuple[str, str]] = []
+        plan = Plan()
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
         self._expect_independent("cp", *plan)
         _refuse_clashes(plan, self.isfile, ((source, source) for source, _ in plan))
         if recursive:
-            found = self._expand(path1, recursive, maxdepth)
+            found = plan.found or self._expand(path1, recursive, maxdepth)
             _refuse_markers(found, copied={source + "/" for source, _ in plan if found.get(source) == _entry(source)})
         # By default, fsspec's recursive copy would ignore even a missing destination bucket.
-        super().copy(*_unzip(plan), on_error=on_error or "raise", **options)
+        if on_error not in (None, "raise"):
+            return super().copy(*_unzip(plan), on_error=on_error, **options)  # type: ignore[no-any-return]
+        files = [pair for pair in plan if plan.has(pair[0], "file") and not headers]
+        others = [pair for pair in plan if not plan.has(pair[0], "file") or headers]
+        Bulk(self.client).copy([(_uri(source), _uri(destination)) for source, destination in files])
+        _in_parallel(lambda pair: self._copy_pair(pair, headers), others)
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
         """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
@@ -493,21 +553,23 @@ class WeirFileSystem(AbstractFileSystem):
         self._delete(path + "/")
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
-        def remove(name: str) -> None:
-            if (kind := found[name]["type"] or self._type(name)) is None:
-                self.info(_split(name)[0])
-            elif kind != "directory":
-                self._delete(name)
-            elif not recursive:
-                self.rmdir(name)
-            elif _split(name)[1]:
-                self._delete(name + "/")
-
+        """As on s3fs, a list of several paths names only objects, unless the call is recursive."""
         self._expect_independent("rm", path)
         found = self._expand(path, recursive, maxdepth)
         if not path and path != [] or not all(map(PATH.match, found)):
             raise ValueError(f"expected paths within buckets, got {path!r}")
-        _in_parallel(remove, found)
+        keys = []
+        for name, entry in found.items():
+            kind = entry["type"] or ("file" if len(found) > 1 and _split(name)[1] else self._type(name))
+            if kind is None:
+                self.info(_split(name)[0])
+            elif kind != "directory":
+                keys.append(name)
+            elif not recursive:
+                self.rmdir(name)
+            elif _split(name)[1]:
+                keys.append(name + "/")
+        Bulk(self.client).delete(list(map(_uri, keys)))
 
     def _delete(self, path: str) -> None:
         with contextlib.suppress(FileNotFoundError):

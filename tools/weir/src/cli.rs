@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
     self, activity, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create,
-    documents, download, dsort, etl, evict, flush, get, head, job, jobs, key, load, logs, ls, mountpath,
+    documents, download, dsort, etl, evict, flush, get, head, job, jobs, key, load, logs, ls, mountpath, mv,
     prefetch, presign, promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, trace, user,
 };
 use crate::error::ToolError;
@@ -88,8 +88,8 @@ pub(crate) enum Command {
     Head(head::HeadArgs),
     /// Copy buckets and objects within the cluster
     Cp(cp::CpArgs),
-    /// Rename a bucket, or an object within its bucket
-    Mv(cp::MvArgs),
+    /// Rename a bucket, or move objects
+    Mv(mv::MvArgs),
     /// Delete objects
     Rm(rm::RmArgs),
     /// Delete buckets, and after a confirmation their objects
@@ -227,7 +227,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Get(args) => get::run(&context()?, args),
         Command::Head(args) => head::run(&context()?, args),
         Command::Cp(args) => cp::copy(&context()?, args),
-        Command::Mv(args) => cp::rename(&context()?, args),
+        Command::Mv(args) => mv::run(&context()?, args),
         Command::Rm(args) => rm::run(&context()?, args),
         Command::Rmb(args) => rmb::run(&context()?, args),
         Command::Summary(args) => summary::run(&context()?, args),

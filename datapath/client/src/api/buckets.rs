@@ -67,6 +67,11 @@ impl Client {
         self.maybe_job(&Request::bucket(Method::Patch, bucket).json(&action("reset-bprops", Value::Null)))
     }
 
+    /// The bucket that has the objects of this one, which may have a `backend_bck`.
+    pub fn backing_bucket(&self, bucket: &Bucket) -> Result<Bucket> {
+        Ok(self.fetch_map(&self.gateway()?, bucket, &[])?.bucket.unwrap_or_else(|| bucket.clone()))
+    }
+
     /// The URI of the bucket that has this name in the S3 API. `None` if the node does not say so at the first attempt.
     pub fn bucket_in_s3(&self, name: &str) -> Option<String> {
         match self.send_with(&Request::new(Method::Head, format!("/s3/{name}")), &mut Tries::single()) {

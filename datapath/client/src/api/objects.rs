@@ -83,14 +83,16 @@ impl Client {
         self.execute(&if latest { request.query("latest-ver", true) } else { request })
     }
 
-    /// Copies the current version of an object, and returns its ETag for [`Client::delete_if_match`].
-    pub fn copy_current(&self, from: (&Bucket, &str), to: (&Bucket, &str)) -> Result<String> {
-        // Only the responses to mounts and renames name the version that was copied.
-        let head = Request::object(Method::Head, from.0, from.1).headers([no_cache()]);
-        let before = Version::of(&self.send(&head)?)?;
+    /// The version that the origin has now.
+    pub(crate) fn head_now(&self, bucket: &Bucket, key: &str) -> Result<Version> {
+        Version::of(&self.send(&Request::object(Method::Head, bucket, key).headers([no_cache()]))?)
+    }
+
+    /// Copies the current version of an object. Only the responses to mounts and renames name its ETag.
+    pub(crate) fn copy_latest(&self, from: (&Bucket, &str), to: (&Bucket, &str)) -> Result<Option<String>> {
         let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1));
         let response = self.send(&request.query("latest-ver", true).idempotent())?;
-        Ok(response.headers.get(SOURCE_ETAG_HEADER).map_or(before.etag, str::to_owned))
+        Ok(response.headers.get(SOURCE_ETAG_HEADER).map(str::to_owned))
     }
 
     /// Deletes an object unless it is gone. Another ETag gives [`Error::Changed`].

@@ -1,17 +1,15 @@
-//! Runs the requests of one call side by side. Its threads end with the call, so a fork finds no pool to repair.
+//! Runs the requests of one call side by side, and ends them at an error or a cancellation.
 
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, OnceLock};
-use std::thread;
 
-use crate::wire::TICK;
+use crate::bulk::{Width, in_threads};
 use crate::{Client, Error, Result};
 
 /// Requests of one call that are in flight together, however large the cluster is.
 pub(super) const THREADS_MAX: usize = 16;
 
 impl Client {
-    pub(super) fn check_cancelled(&self) -> Result<()> {
+    pub(crate) fn check_cancelled(&self) -> Result<()> {
         if self.is_cancelled(false) { Err(Error::Cancelled) } else { Ok(()) }
     }
 
@@ -22,26 +20,22 @@ impl Client {
         run: impl Fn(T) -> Result<()> + Sync,
     ) -> Result<()> {
         let tasks = Vec::from_iter(tasks);
-        let (threads, tasks, failure) =
-            (tasks.len().min(THREADS_MAX), Mutex::new(tasks.into_iter()), OnceLock::new());
-        let note = |result: Result<()>| result.unwrap_or_else(|error| drop(failure.set(error)));
+        self.try_each(Width::fixed(tasks.len().min(THREADS_MAX)), tasks, run, |error| error)
+    }
+
+    /// The same with another width and type of error.
+    pub fn try_each<T: Send, E: Send + Sync>(
+        &self,
+        width: Width,
+        tasks: Vec<T>,
+        run: impl Fn(T) -> Result<(), E> + Sync,
+        cancelled: impl Fn(Error) -> E + Sync,
+    ) -> Result<(), E> {
+        let (tasks, failure) = (Mutex::new(tasks.into_iter()), OnceLock::new());
+        let note = |result: Result<(), E>| result.unwrap_or_else(|error| drop(failure.set(error)));
+        let check = || self.check_cancelled().map_err(&cancelled);
         let next = || tasks.lock().ok()?.next().filter(|_| failure.get().is_none());
-        let work = |_running: mpsc::Sender<()>| {
-            std::iter::from_fn(next).for_each(|task| note(self.check_cancelled().and_then(|()| run(task))));
-        };
-        let (running, ended) = mpsc::channel();
-        thread::scope(|scope| {
-            for _ in 1..threads {
-                let running = running.clone();
-                // If a thread cannot start, the others take its tasks.
-                drop(thread::Builder::new().spawn_scoped(scope, move || work(running)));
-            }
-            work(running);
-            // Only the calling thread may be able to see a signal, so it keeps calling the hook.
-            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                note(self.check_cancelled());
-            }
-        });
+        in_threads(width, &next, &|task| note(check().and_then(|()| run(task))), &|| note(check()));
         failure.into_inner().map_or(Ok(()), Err)
     }
 

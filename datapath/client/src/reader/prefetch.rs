@@ -16,6 +16,8 @@ use crate::{Client, Error};
 
 /// The consumer empties one window while the others load.
 const WINDOWS: u64 = 3;
+/// The samples of the first window. Each further one may have twice as many, so the first batch waits only for a few.
+const FIRST_SAMPLES: usize = 32;
 /// The memory that describes a part, in bytes. It bounds a window of tiny samples.
 const PART_OVERHEAD_BYTES: u64 = 1024;
 
@@ -26,6 +28,8 @@ pub struct Prefetch {
     client: Client,
     is_dropped: Arc<AtomicBool>,
     budget: u64,
+    /// The most samples of the next window.
+    samples_max: usize,
     allocate: Allocate,
     /// The numbers of the samples that no window has yet, in runs of one dataset.
     unread: VecDeque<(Arc<Index>, vec::IntoIter<u64>)>,
@@ -44,7 +48,17 @@ impl Prefetch {
         let flag = is_dropped.clone();
         let (client, (unread, peeked, loading, ready)) =
             (client.cancelled_by(move |_| flag.load(Relaxed)), Default::default());
-        Self { client, is_dropped, budget, allocate, unread, peeked, loading, ready }
+        Self {
+            client,
+            is_dropped,
+            budget,
+            samples_max: FIRST_SAMPLES,
+            allocate,
+            unread,
+            peeked,
+            loading,
+            ready,
+        }
     }
 
     /// Appends the samples with these numbers.
@@ -91,7 +105,9 @@ impl Prefetch {
                 break;
             }
             let (mut samples, mut bytes) = (Vec::new(), 0);
-            while let Some(next) = self.peek()?.map(cost).filter(|next| bytes + next <= limit) {
+            while samples.len() < self.samples_max
+                && let Some(next) = self.peek()?.map(cost).filter(|next| bytes + next <= limit)
+            {
                 bytes += next;
                 samples.extend(self.peeked.take());
             }
@@ -101,6 +117,7 @@ impl Prefetch {
             let started = thread::Builder::new().name("weir-prefetch".into()).spawn(load);
             started.map_err(|error| Failure::of("prefetch thread")(Error::Source(error.into())))?;
             self.loading.push_back((limit, window));
+            self.samples_max = self.samples_max.saturating_mul(2);
         }
         Ok(())
     }
@@ -144,7 +161,7 @@ mod tests {
             .unwrap();
         writer.finish().unwrap();
         let (index, (client, _)) = (Arc::new(Index::open(file).unwrap()), crate::mock::node(Vec::new()));
-        for (budget, windows, samples) in [(0, 1, 1), (25_000, 2, 2), (310_000, 3, 30), (1 << 30, 1, 100)] {
+        for (budget, windows, samples) in [(0, 1, 1), (25_000, 2, 2), (310_000, 3, 30), (1 << 30, 3, 100)] {
             let mut prefetch = Prefetch::new(&client, budget, |_| Vec::new());
             (0..50).for_each(|_| prefetch.extend(index.clone(), vec![0; 2]));
             prefetch.take(0, &client).unwrap();

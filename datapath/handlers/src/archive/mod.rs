@@ -12,6 +12,7 @@ mod loaded;
 mod members;
 mod pack;
 mod part;
+mod paused;
 mod select;
 mod source;
 mod stream;

@@ -15,6 +15,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::Disk as _;
 use weir_types::{ByteRange, limits};
 
+use super::paused::Packed;
 use super::together::Held;
 use super::unpack::{self, Unpacked};
 use super::{HEADROOM, Loaded, MemberError, Segment, Slot};
@@ -149,9 +150,21 @@ impl Part {
         let source = match self.content.clone() {
             Content::Held(member, at) => Source::Held(member, at),
             Content::Range(start) => Source::Range(Pieces::of(&opened, ByteRange { start, len: self.size })),
+            Content::Packed { .. } if self.size == 0 => Source::Ended,
             Content::Packed { codec, packed, from } => {
-                let slot = slot.map_or_else(Slot::of_stream, Ok)?;
-                Source::Packed(Unpacked::begin(shard, slot, opened, codec, packed, from)?)
+                let whole = Packed::of(&opened, packed);
+                let unpacked = match whole.as_ref().and_then(|whole| whole.resume(from)) {
+                    Some(paused) => paused,
+                    None => Unpacked::begin(
+                        shard,
+                        slot.map_or_else(Slot::of_stream, Ok)?,
+                        opened,
+                        codec,
+                        packed,
+                        from,
+                    )?,
+                };
+                Source::Packed(Box::new((unpacked, whole, shard.clone())))
             }
         };
         Ok(PartReader { source, size: self.size, left: self.size, check: self.check.clone() })
@@ -288,8 +301,9 @@ pub(crate) struct PartReader {
 enum Source {
     /// Verified blocks of an object.
     Range(Pieces),
-    /// Unpacked bytes, which may continue beyond the part.
-    Packed(Unpacked),
+    /// Unpacked bytes, which may continue beyond the part. The stream of a whole archive then pauses for the next member.
+    Packed(Box<(Unpacked, Option<Packed>, Rc<Shard>)>),
+    Ended,
     /// A member in memory, and the position of its next bytes.
     Held(Rc<Held>, usize),
 }
@@ -301,7 +315,8 @@ impl PartReader {
         let piece = match &mut self.source {
             _ if was_left == 0 => Some(Vec::new()),
             Source::Range(pieces) => pieces.next().await?.map(|piece| piece.bytes().to_vec()),
-            Source::Packed(unpacked) => unpacked.next().await?,
+            Source::Packed(packed) => packed.0.next().await?,
+            Source::Ended => None,
             Source::Held(member, at) => {
                 let rest = member.bytes.get(*at..).unwrap_or_default();
                 *at += limits::IO_BUFFER_BYTES;
@@ -311,8 +326,14 @@ impl PartReader {
         };
         let (end, expected) = (self.size - was_left, self.size);
         let mut piece = piece.ok_or(ArchiveError::Truncated { end, expected })?;
-        piece.truncate(usize::try_from(was_left).unwrap_or(usize::MAX));
+        let rest = piece.split_off(usize::try_from(was_left).unwrap_or(usize::MAX).min(piece.len()));
         self.left -= piece.len() as u64;
+        if self.left == 0
+            && let Source::Packed(packed) = std::mem::replace(&mut self.source, Source::Ended)
+            && let (unpacked, Some(whole), shard) = *packed
+        {
+            whole.pause(&shard, unpacked.with_rest(rest));
+        }
         self.check.as_mut().map_or(Ok(()), |check| check.feed(&piece))?;
         Ok((was_left > 0).then_some(piece))
     }

@@ -14,6 +14,8 @@ use weir_types::limits;
 
 static STREAMS: Pool = Pool::new(limits::PACKING_THREADS_MAX);
 static SHORT: Pool = Pool::new(limits::SHORT_THREADS_MAX);
+/// A paused stream keeps its thread, so this stays far below the other limits.
+static PAUSED: Pool = Pool::new(limits::SHORT_THREADS_MAX / 4);
 /// Each shard limits its scans itself.
 static SCANS: Pool = Pool::new(usize::MAX);
 
@@ -47,6 +49,13 @@ impl Slot {
     /// For a thread that waits for a client.
     pub(crate) fn of_stream() -> Result<Self, Failure> {
         STREAMS.take(&mut STREAMS.places())
+    }
+
+    /// The right of a stream to keep its thread while nobody reads it.
+    pub(super) fn of_pause() -> Option<Self> {
+        let mut places = PAUSED.places();
+        places.free = places.free.checked_sub(1)?;
+        Some(Self(&PAUSED))
     }
 
     /// A slot for a scan that is already within its shard's limit of scans.

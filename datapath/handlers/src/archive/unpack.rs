@@ -59,6 +59,10 @@ pub(crate) struct Unpacked {
     failed: Rc<RefCell<Option<StoreError>>>,
     /// Position of the next piece, in unpacked bytes.
     at: u64,
+    /// Bytes before that position that the last reader has not used.
+    rest: Vec<u8>,
+    /// Bytes before this position are left out.
+    from: u64,
 }
 
 impl Unpacked {
@@ -93,11 +97,39 @@ impl Unpacked {
             }
         };
         shard.handle.spawn(feed).map_err(|_| Failure::Overloaded("too many tasks"))?;
-        Ok(Self { pieces, failed, at: from })
+        Ok(Self { pieces, failed, at: from, rest: Vec::new(), from })
+    }
+
+    /// The position of the next byte.
+    pub(super) fn position(&self) -> u64 {
+        self.at - self.rest.len() as u64
+    }
+
+    /// Leaves out the bytes before a later position.
+    pub(super) fn skipping_to(self, from: u64) -> Self {
+        Self { from, ..self }
+    }
+
+    /// Takes back the end of the last piece.
+    pub(super) fn with_rest(self, rest: Vec<u8>) -> Self {
+        Self { rest, ..self }
     }
 
     /// The next bytes, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, MemberError> {
+        loop {
+            let unwanted = usize::try_from(self.from.saturating_sub(self.position())).unwrap_or(usize::MAX);
+            let mut piece = std::mem::take(&mut self.rest);
+            if unwanted < piece.len() {
+                piece.drain(..unwanted);
+                return Ok(Some(piece));
+            }
+            let Some(next) = self.receive().await? else { return Ok(None) };
+            self.rest = next;
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Option<Vec<u8>>, MemberError> {
         let piece = self.pieces.next().await;
         if let Some(error) = self.failed.borrow_mut().take() {
             return Err(error.into());

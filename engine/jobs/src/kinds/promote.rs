@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
+use futures_util::stream;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_cluster::{FileState, Node, Promotable, PromoteOrder};
-use weir_types::limits::{MOVE_SECONDS_MAX, PROMOTE_ENTRIES_MAX};
+use weir_types::limits::{JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX, PROMOTE_ENTRIES_MAX};
 use weir_types::{Error, ObjectName};
 use weir_work::peer::{Outcome, What};
 use weir_work::{Files, PromoteCall};
@@ -17,6 +18,7 @@ use crate::core::Core;
 use crate::runner::parts::Progress;
 use crate::runner::share::Share;
 use crate::runner::walk::AGAIN;
+use crate::runner::window;
 
 /// How often a request to the owner of a name is retried before the file counts as failed.
 const TRIES: u32 = 50;
@@ -71,37 +73,43 @@ struct Work<'w> {
 
 impl Work<'_> {
     async fn directory(&self) {
-        let mut waiting = vec![self.order.source.trim_end_matches('/').to_owned()];
-        while let Some(dir) = waiting.pop() {
-            let [files, dirs, others] = loop {
-                if !self.share.goes_on() {
-                    return;
+        let top = vec![self.order.source.trim_end_matches('/').to_owned()];
+        let pages = stream::unfold(top, |mut waiting| async move {
+            Some((self.next_directory(&mut waiting).await?, waiting))
+        });
+        let width = || self.core.parts.pace.slots(2 * JOB_OBJECTS_OF_DISK);
+        window::each(width, 0, pages, |_| window::slots(None), |file| self.file(file)).await;
+    }
+
+    /// The files of the next directory. Its subdirectories wait.
+    async fn next_directory(&self, waiting: &mut Vec<String>) -> Option<Vec<String>> {
+        let dir = waiting.pop()?;
+        let [files, dirs, others] = loop {
+            if !self.share.goes_on() {
+                return None;
+            }
+            match self.host.promotable_dir(&dir).await {
+                Ok(found) => break found,
+                Err(error) if error.is_temporary() => runtime::sleep(AGAIN).await,
+                Err(error) => {
+                    self.progress.omit(&dir, &error.to_string());
+                    break Default::default();
                 }
-                match self.host.promotable_dir(&dir).await {
-                    Ok(found) => break found,
-                    Err(error) if error.is_temporary() => runtime::sleep(AGAIN).await,
-                    Err(error) => {
-                        self.progress.omit(&dir, &error.to_string());
-                        break Default::default();
-                    }
-                }
-            };
-            for other in others {
-                self.pass_over(
-                    &format!("{dir}/{other}"),
-                    "it is a link or a special file, or its name is not UTF-8",
-                );
             }
-            for file in files {
-                self.file(format!("{dir}/{file}")).await;
-            }
-            if self.order.recursive && waiting.len() + dirs.len() <= PROMOTE_ENTRIES_MAX {
-                waiting.extend(dirs.into_iter().rev().map(|inner| format!("{dir}/{inner}")));
-            } else if self.order.recursive {
-                let why = format!("more than {PROMOTE_ENTRIES_MAX} directories wait");
-                dirs.iter().for_each(|inner| self.progress.omit(&format!("{dir}/{inner}"), &why));
-            }
+        };
+        for other in others {
+            self.pass_over(
+                &format!("{dir}/{other}"),
+                "it is a link or a special file, or its name is not UTF-8",
+            );
         }
+        if self.order.recursive && waiting.len() + dirs.len() <= PROMOTE_ENTRIES_MAX {
+            waiting.extend(dirs.into_iter().rev().map(|inner| format!("{dir}/{inner}")));
+        } else if self.order.recursive {
+            let why = format!("more than {PROMOTE_ENTRIES_MAX} directories wait");
+            dirs.iter().for_each(|inner| self.progress.omit(&format!("{dir}/{inner}"), &why));
+        }
+        Some(files.into_iter().map(|file| format!("{dir}/{file}")).collect())
     }
 
     async fn file(&self, file: String) {

@@ -1,12 +1,12 @@
-//! Copies within the cluster, and renames. The bytes do not pass through this program.
+//! `weir cp`: copies within the cluster, or at the origin. The bytes do not pass through this program.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::json;
 use weir_ais::LsoFlags;
-use weir_client::api::CopyJob;
+use weir_client::api::{CopyJob, ListQuery};
+use weir_client::bulk::Changes;
 use weir_cluster::Selection;
 
 use super::jobs::Waiting;
@@ -16,9 +16,6 @@ use crate::error::ToolError;
 use crate::output::printable;
 use crate::template;
 use crate::uri::{ObjectUri, Uri, keys};
-
-/// Single objects that are copied at once.
-const AT_ONCE: usize = 8;
 
 /// `weir cp ais://a ais://b` copies a bucket. Objects that are there already with the same content stay as they are.
 #[derive(Args, Debug)]
@@ -68,19 +65,6 @@ impl Follow {
     }
 }
 
-/// Renames a bucket, or an object within its bucket.
-#[derive(Args, Debug)]
-pub(crate) struct MvArgs {
-    /// BUCKET or BUCKET/OBJECT
-    #[arg(value_parser = place, add = ArgValueCompleter::new(complete::uris))]
-    from: Uri,
-    /// Its new name, as in ais://data or ais://data/x.bin
-    #[arg(value_parser = place, add = ArgValueCompleter::new(complete::uris))]
-    to: Uri,
-    #[command(flatten)]
-    waiting: Waiting,
-}
-
 pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError> {
     let Some(to) = args.uris.pop() else { return Ok(()) };
     let is_set = |uri: &Uri| args.recursive || uri.name.is_empty() || template::is_template(&uri.name);
@@ -105,6 +89,10 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
             continue;
         }
         let flags = if at_origin { LsoFlags::default() } else { LsoFlags::CACHED };
+        if from.bucket == to.bucket && !to.name.is_empty() && !args.waiting.no_wait {
+            within_bucket(context, from, &to, (flags, args.follow))?;
+            continue;
+        }
         let object = listed_object(context, from, flags)?;
         let is_empty = |prefix: &String| {
             context.client.objects(&from.bucket, names_with(prefix, flags)).next().is_none()
@@ -146,58 +134,83 @@ fn objects(
             return Err(ToolError::Usage(printable(&text)));
         }
     }
-    let total = parallel::run(AT_ONCE, from.into_iter().map(Ok), |uri| {
-        let source = ObjectUri::new(&uri.bucket, &uri.name).map_err(ToolError::Usage)?;
-        let copy = ObjectUri::new(&to.bucket, &named(to, &uri.name)).map_err(ToolError::Usage)?;
-        let key = copy.name.as_str();
-        let copied = context.client.copy_object(
-            (&source.bucket, source.name.as_str()),
-            (&to.bucket, key),
-            follow.latest || follow.sync,
-        );
-        copied.map_err(|error| absent(context, &uri, error.into()))?;
-        Ok(context.client.object_props(&to.bucket, key, None)?.size)
+    let pairs = from
+        .into_iter()
+        .map(|uri| (Uri { bucket: to.bucket.clone(), name: named(to, &uri.name) }, uri, None));
+    one_by_one(context, pairs.collect(), follow)
+}
+
+/// Makes each copy from its source, whose size may be known.
+fn one_by_one(
+    context: &Context,
+    copies: Vec<(Uri, Uri, Option<u64>)>,
+    follow: Follow,
+) -> Result<(), ToolError> {
+    let changes = Changes::of(&context.client);
+    let total = parallel::counted(context, copies, |(copy, source, size)| {
+        [&source, &copy]
+            .into_iter()
+            .try_for_each(|uri| ObjectUri::new(&uri.bucket, &uri.name).map(drop))
+            .map_err(ToolError::Usage)?;
+        changes
+            .copy(&source, &copy, follow.latest || follow.sync)
+            .map_err(|error| absent(context, &source, error.into()))?;
+        size.map_or_else(|| Ok(context.client.object_props(&copy.bucket, &copy.name, None)?.size), Ok)
     })?;
     total.print(context.output, "copied")
 }
 
+/// Copies a directory into another one of its bucket. A job would meet its own copies, so this lists first.
+fn within_bucket(
+    context: &Context,
+    from: &Uri,
+    to: &Uri,
+    (flags, follow): (LsoFlags, Follow),
+) -> Result<(), ToolError> {
+    let at = |name: String| Uri { bucket: from.bucket.clone(), name };
+    let mut sources = Vec::from_iter(listed_object(context, from, flags)?.map(|name| (name, None)));
+    for prefix in keys(from).prefixes {
+        for entry in context
+            .client
+            .objects(&from.bucket, ListQuery { props: "name,size".into(), ..names_with(&prefix, flags) })
+        {
+            sources.push(entry.map(|entry| (entry.name, Some(entry.size)))?);
+        }
+    }
+    let copies = Vec::from_iter(
+        sources.into_iter().map(|(name, size)| (at(format!("{}{name}", to.name)), at(name), size)),
+    );
+    expect_apart(from, copies.iter().map(|(copy, source, _)| (source, copy)))?;
+    one_by_one(context, copies, follow)
+}
+
+/// Fails if there is no source, or if a destination is also a source.
+pub(super) fn expect_apart<'u>(
+    from: &Uri,
+    mut pairs: impl Iterator<Item = (&'u Uri, &'u Uri)> + Clone,
+) -> Result<(), ToolError> {
+    let sources = HashSet::<_>::from_iter(pairs.clone().map(|(source, _)| (&source.bucket, &source.name)));
+    let text = match pairs.find(|(_, to)| sources.contains(&(&to.bucket, &to.name))) {
+        Some((source, to)) => {
+            format!("{source} would replace {to}, which is a source too: nothing was changed")
+        }
+        None if sources.is_empty() => format!("no object matches {from}"),
+        None => return Ok(()),
+    };
+    Err(ToolError::Usage(printable(&text)))
+}
+
 /// The name of an object at its destination. If `to` is a bucket or ends with a slash, the last part of `name` is
 /// appended to it.
-fn named(to: &Uri, name: &str) -> String {
+pub(super) fn named(to: &Uri, name: &str) -> String {
     match to.name.is_empty() || to.name.ends_with('/') {
         true => format!("{}{}", to.name, name.rsplit('/').next().unwrap_or(name)),
         false => to.name.clone(),
     }
 }
 
-pub(crate) fn rename(context: &Context, args: MvArgs) -> Result<(), ToolError> {
-    let MvArgs { from, to, waiting } = args;
-    let whole = |uri: &Uri| printable(&format!("{}/{}", uri.bucket, uri.name));
-    match (from.name.is_empty(), to.name.is_empty()) {
-        (true, true) => {
-            let job = context.client.rename_bucket(&from.bucket, &to.bucket)?;
-            waiting.follow(context, Some(&job), &format!("renamed {} to {}:", from.bucket, to.bucket))
-        }
-        (false, false) if from.bucket == to.bucket => {
-            let source = ObjectUri::new(&from.bucket, &from.name).map_err(ToolError::Usage)?;
-            let name = named(&to, &from.name);
-            let renamed = context.client.rename_object(&source.bucket, source.name.as_str(), &name);
-            renamed.map_err(|error| absent(context, &from, error.into()))?;
-            let name = printable(&format!("{}/{name}", to.bucket));
-            context.output.result(&json!({ "from": whole(&from), "to": name }), |out| {
-                writeln!(out, "renamed to {name}")
-            })
-        }
-        _ => Err(ToolError::Usage(format!(
-            "an object keeps its bucket: copy it with `weir cp {} {}`, then remove the old one with `weir rm`",
-            whole(&from),
-            whole(&to)
-        ))),
-    }
-}
-
 /// Parses a URI. For a local path, the error points to `weir put` and `weir get`.
-fn place(text: &str) -> Result<Uri, String> {
+pub(super) fn place(text: &str) -> Result<Uri, String> {
     if !text.contains("://") {
         return Err(format!(
             "{text:?} is no BUCKET/OBJECT: `weir put FILE ais://BUCKET/` stores files, `weir get ais://BUCKET/OBJECT FILE` reads them"

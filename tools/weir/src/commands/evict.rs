@@ -21,9 +21,9 @@ pub(crate) struct EvictArgs {
     /// Also evict all objects below this directory. With a * at its end, as in 's3://data/shard-0*', the URI is a prefix
     #[arg(long, short)]
     recursive: bool,
-    /// Number of objects to evict in parallel
-    #[arg(long, short, value_name = "N", default_value_t = 8)]
-    jobs: usize,
+    /// Number of objects to evict in parallel. By default it follows the latency, from 32 to 128
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
 }
 
 pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {

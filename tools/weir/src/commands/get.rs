@@ -46,9 +46,9 @@ pub(crate) struct GetArgs {
     /// Byte range of one object: 0-99, 100-, or -100 for the last 100 bytes
     #[arg(long, value_name = "RANGE", value_parser = range, allow_hyphen_values = true)]
     range: Option<String>,
-    /// Number of objects to read in parallel
-    #[arg(long, short, value_name = "N", default_value_t = 8)]
-    jobs: usize,
+    /// Number of objects to read in parallel. By default it follows the latency, from 32 to 128
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
 }
 
 /// The objects to read, each with its path below the destination, and the sum of their known sizes.

@@ -19,8 +19,9 @@ use crate::output::{printable, size, table};
 use crate::progress::Parts;
 use report::Tally;
 
-/// Interval for polling a job.
-const LOOK: Duration = Duration::from_millis(200);
+/// The pause between two looks at a job is a twentieth of its time so far, within these bounds.
+const LOOK_MIN: Duration = Duration::from_millis(2);
+const LOOK_MAX: Duration = Duration::from_millis(200);
 /// How long a target may take to learn that a job has ended.
 const LEARN_MAX: Duration = Duration::from_secs(5);
 /// How long polling continues while the node does not answer. Jobs survive a node's restart.
@@ -175,7 +176,7 @@ fn follow(
     bar: &Parts,
     progress: &dyn Fn(Tally),
 ) -> Result<(JobStatus, Tally), ToolError> {
-    let (mut away_since, mut ended_since) = (None, None);
+    let (began, mut away_since, mut ended_since) = (Instant::now(), None, None);
     loop {
         let is_late = until.is_some_and(|until| Instant::now() >= until);
         match look(context, id, bar).inspect(|(_, done, _)| progress(*done)) {
@@ -200,7 +201,7 @@ fn follow(
             bar.end();
             return Err(ToolError::Job { id: id.to_owned(), state: "it goes on".into() });
         }
-        sleep(LOOK);
+        sleep((began.elapsed() / 20).clamp(LOOK_MIN, LOOK_MAX));
     }
 }
 

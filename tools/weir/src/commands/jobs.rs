@@ -61,7 +61,7 @@ pub(crate) struct StopArgs {
 pub(crate) struct Waiting {
     /// Do not wait: print the ID of the job, which continues in the background
     #[arg(long)]
-    no_wait: bool,
+    pub(super) no_wait: bool,
     /// Print progress lines even if standard error is not a terminal
     #[arg(long, conflicts_with = "no_wait")]
     pub(super) progress: bool,

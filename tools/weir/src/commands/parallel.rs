@@ -1,13 +1,16 @@
-//! Runs many transfers concurrently. A few threads take them from a shared list.
+//! Runs many transfers concurrently. It counts them, and collects their failures.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use serde::Serialize;
+use weir_client::bulk::{Width, in_threads};
 
+use super::Context;
 use crate::error::ToolError;
 use crate::output::{self, Output};
+use crate::progress::Parts;
 
 /// Most failures that are reported individually. Further ones are only counted.
 const ERRORS_MAX: usize = 20;
@@ -31,45 +34,35 @@ impl Total {
     }
 }
 
-/// Runs `work` over `items` on `jobs` threads. A failure does not stop the other items, unless they would all fail too
+/// Runs `work` over `items` on `jobs` threads, or on as many as the link needs. A failure does not stop the other items, unless they would all fail too
 /// ([`ToolError::ends_all`]). An error from the iterator itself ends the list.
 pub(crate) fn run<T: Send>(
-    jobs: usize,
+    jobs: impl Into<Option<usize>>,
     items: impl Iterator<Item = Result<T, ToolError>> + Send,
     work: impl Fn(T) -> Result<u64, ToolError> + Sync,
 ) -> Result<Total, ToolError> {
     let begin = Instant::now();
-    let items = Mutex::new(items.fuse());
+    let items = Mutex::new(
+        items.scan(true, |goes_on, item| std::mem::replace(goes_on, item.is_ok()).then_some(item)).fuse(),
+    );
     let (done, failed, bytes) = (AtomicUsize::new(0), AtomicUsize::new(0), AtomicU64::new(0));
     let (errors, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let next = || if stop.load(Ordering::Relaxed) { None } else { lock(&items).next() };
-    let worker = || {
-        while let Some(item) = next() {
-            let listed = item.is_ok();
-            match item.and_then(&work) {
-                Ok(n) => {
-                    done.fetch_add(1, Ordering::Relaxed);
-                    bytes.fetch_add(n, Ordering::Relaxed);
-                }
-                Err(error) => {
-                    failed.fetch_add(1, Ordering::Relaxed);
-                    stop.fetch_or(error.ends_all(), Ordering::Relaxed);
-                    let mut errors = lock(&errors);
-                    if errors.len() < ERRORS_MAX {
-                        errors.push(error);
-                    }
-                }
-            }
-            if !listed {
-                return;
+    let one = |item: Result<T, ToolError>| match item.and_then(&work) {
+        Ok(n) => {
+            done.fetch_add(1, Ordering::Relaxed);
+            bytes.fetch_add(n, Ordering::Relaxed);
+        }
+        Err(error) => {
+            failed.fetch_add(1, Ordering::Relaxed);
+            stop.fetch_or(error.ends_all(), Ordering::Relaxed);
+            let mut errors = lock(&errors);
+            if errors.len() < ERRORS_MAX {
+                errors.push(error);
             }
         }
     };
-    std::thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
-            scope.spawn(worker);
-        }
-    });
+    in_threads(jobs.into().map_or(Width::OF_LINK, Width::fixed), &next, &one, &|| ());
     let (objects, failed) = (done.into_inner(), failed.into_inner());
     let untried = if stop.into_inner() { lock(&items).by_ref().count() } else { 0 };
     let mut errors = errors.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -78,6 +71,24 @@ pub(crate) fn run<T: Send>(
         1 if objects + untried == 0 => Err(errors.remove(0)),
         _ => Err(ToolError::Some { failed, all: objects + failed, untried, errors }),
     }
+}
+
+/// The same for tasks that show no bytes while they run, so its progress bar counts them.
+pub(crate) fn counted<T: Send>(
+    context: &Context,
+    items: Vec<T>,
+    work: impl Fn(T) -> Result<u64, ToolError> + Sync,
+) -> Result<Total, ToolError> {
+    let (bar, all, done) = (
+        Mutex::new(Parts::start(context.progress && items.len() > 1, "objects")),
+        items.len(),
+        AtomicUsize::new(0),
+    );
+    let total = run(None, items.into_iter().map(Ok), |item| {
+        work(item).inspect(|_| lock(&bar).show(done.fetch_add(1, Ordering::Relaxed) + 1, all, String::new()))
+    });
+    lock(&bar).end();
+    total
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

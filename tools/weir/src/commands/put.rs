@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use weir_client::bulk::Content;
 
-use super::content::Content;
 use super::filter::Filter;
 use super::walk::{Found, Local, Walk};
 use super::{Context, parallel, transfer};
@@ -41,9 +41,9 @@ pub(crate) struct PutArgs {
     no_follow_symlinks: bool,
     #[command(flatten)]
     filter: Filter,
-    /// Number of files to store in parallel
-    #[arg(long, short, value_name = "N", default_value_t = 8)]
-    jobs: usize,
+    /// Number of files to store in parallel. By default it follows the latency, from 32 to 128
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
 }
 
 /// The files that one command stores. An error for one file does not keep the others from being stored.

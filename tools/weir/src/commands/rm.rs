@@ -4,15 +4,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use parking_lot::Mutex;
 use serde_json::json;
 use weir_ais::LsoFlags;
+use weir_client::bulk::{Changes, DELETES_MAX};
 
 use super::{Context, absent, listed_object, names_with, parallel};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
+use crate::progress::Parts;
 use crate::template;
 use crate::uri::{ObjectUri, Uri, keys};
+
+/// S3 takes about 3,500 deletions a second for each prefix.
+const BATCHES_AT_ONCE: usize = 4;
 
 #[derive(Args, Debug)]
 pub(crate) struct RmArgs {
@@ -29,9 +35,9 @@ pub(crate) struct RmArgs {
     /// Print the object keys without deleting anything
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Number of objects to delete in parallel
-    #[arg(long, short, value_name = "N", default_value_t = 8)]
-    jobs: usize,
+    /// Number of objects to delete in parallel. By default it follows the latency, from 32 to 128
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
 }
 
 pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
@@ -46,7 +52,11 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
             names.iter().try_for_each(|name| writeln!(out, "would delete {}", printable(name)))
         });
     }
-    let missing = AtomicUsize::new(0);
+    let listed = objects.len();
+    if args.recursive {
+        objects = delete_in_batches(context, objects)?;
+    }
+    let (batched, missing) = (listed - objects.len(), AtomicUsize::new(0));
     let total = parallel::run(args.jobs, objects.into_iter().map(Ok), |object| {
         let (bucket, name) = (&object.bucket, object.name.as_str());
         // An origin confirms the deletion of any key.
@@ -70,8 +80,35 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
             Ok(()) => Ok(0),
         }
     })?;
-    let deleted = total.objects - missing.into_inner();
+    let deleted = batched + total.objects - missing.into_inner();
     context.output.result(&json!({ "deleted": deleted }), |out| writeln!(out, "deleted {deleted}"))
+}
+
+/// Returns the objects that must still be deleted one by one.
+pub(super) fn delete_in_batches(
+    context: &Context,
+    objects: Vec<ObjectUri>,
+) -> Result<Vec<ObjectUri>, ToolError> {
+    let (changes, left) = (Changes::of(&context.client), Mutex::new(Vec::new()));
+    let batches =
+        objects.chunk_by(|a, b| a.bucket == b.bucket).flat_map(|of_bucket| of_bucket.chunks(DELETES_MAX));
+    let (bar, done) = (Mutex::new(Parts::start(context.progress, "objects")), AtomicUsize::new(0));
+    let deleted = parallel::run(BATCHES_AT_ONCE, batches.map(Ok), |batch| {
+        match changes.delete_together(
+            &batch[0].bucket,
+            &Vec::from_iter(batch.iter().map(|object| object.name.as_str())),
+        )? {
+            true => bar.lock().show(
+                done.fetch_add(batch.len(), Ordering::Relaxed) + batch.len(),
+                objects.len(),
+                "deleted".into(),
+            ),
+            false => left.lock().extend_from_slice(batch),
+        }
+        Ok(0)
+    });
+    bar.lock().end();
+    deleted.map(|_| left.into_inner())
 }
 
 /// The objects that one argument selects. If `recursive` has listing flags, those are all of its [`keys`]. Otherwise it is

@@ -14,8 +14,8 @@ use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 use weir_ais::LsoFlags;
 use weir_client::api::ListQuery;
+use weir_client::bulk::Stamp;
 
-use super::content::Stamp;
 use super::filter::Filter;
 use super::get::below;
 use super::walk::Walk;
@@ -47,9 +47,9 @@ pub(crate) struct SyncArgs {
     dry_run: bool,
     #[command(flatten)]
     filter: Filter,
-    /// Number of files to copy in parallel
-    #[arg(long, short, value_name = "N", default_value_t = 8)]
-    jobs: usize,
+    /// Number of files to copy in parallel. By default it follows the latency, from 32 to 128
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
 }
 
 /// By names relative to the directory or the prefix.
@@ -270,7 +270,7 @@ impl<'s> Sides<'s> {
     }
 
     /// Deletes these names in the destination, and returns their number.
-    fn delete_all(&self, jobs: usize, names: &[&String]) -> Result<usize, ToolError> {
+    fn delete_all(&self, jobs: Option<usize>, names: &[&String]) -> Result<usize, ToolError> {
         let deleted = parallel::run(jobs, names.iter().map(Ok), |name| self.delete(name).map(|()| 0));
         if !self.is_upload {
             names.iter().for_each(|name| Directory(self.dir).prune(name));

@@ -66,7 +66,10 @@ impl RemoteWrite<'_> {
             made => made?,
         };
         let version = made.source_version.clone();
-        Ok(Some((through.made(made, Attrs::default()).await, version)))
+        // Only stored listings and remembered HEADs need the size.
+        let (rules, bucket) = (&through.shard.view().cache, &through.place.bucket);
+        let needs_size = rules.metadata_ttl(bucket).is_some() || !rules.rules(bucket).is_empty();
+        Ok(Some((through.made(made, Attrs::default(), needs_size).await, version)))
     }
 
     /// Writes a source to the origin without a local copy. Returns the object's metadata, and its checksum of this kind.
@@ -146,14 +149,19 @@ impl Through {
         &mut self,
         made: Made,
         mut attrs: Attrs,
+        needs_size: bool,
     ) -> Arc<Record> {
         if let Some(sum) = made.checksum.and_then(StoredChecksum::stated) {
             // If the pair does not fit, the client's answer has no checksum.
             let _ = attrs.custom.set(reserved::CHECKSUM, sum.to_text());
         }
         // The origin's answer has no size, without which the record would be of no version.
-        let head = self.shard.shared.origins.head(&cold::remote_bucket(&self.place), &self.place.name);
-        let found = self.shard.handle.timeout(SIZE_WAIT, head).await.ok().and_then(Result::ok);
+        let head = || self.shard.shared.origins.head(&cold::remote_bucket(&self.place), &self.place.name);
+        let found = if needs_size {
+            self.shard.handle.timeout(SIZE_WAIT, head()).await.ok().and_then(Result::ok)
+        } else {
+            None
+        };
         let size = found.filter(|found| found.etag == made.written.etag).map(|found| found.size);
         let head = FlightHead { size, attrs: as_remote(&self.place, attrs, made.written) };
         let record = cold::record_of(&self.place, &head);

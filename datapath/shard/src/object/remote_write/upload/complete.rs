@@ -101,7 +101,7 @@ impl Upload {
         let local = self.local.as_ref().map(|local| local.id.clone());
         let record = match assembled {
             Some(prepared) => through.keep(prepared, attrs, made.written, local.clone()).await,
-            None => through.made(made, attrs).await,
+            None => through.made(made, attrs, true).await,
         };
         match local {
             Some(id) if record.upload.as_ref() == Some(&id) => {

@@ -2,7 +2,7 @@
 //!
 //! | source | is sent | another try |
 //! |---|---|---|
-//! | any source of up to [`SMALL`] bytes | from memory | from memory |
+//! | any source of up to 1 MiB | from memory | from memory |
 //! | a larger file | from the file, in the length that it had when it was opened | from its beginning |
 //! | a larger pipe or device | as it comes, in chunks | only while nothing of it is sent |
 
@@ -21,34 +21,39 @@ const SMALL: usize = 1 << 20;
 
 /// The facts of a file that each write changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Stamp {
+pub struct Stamp {
     inode: u64,
     size: u64,
     changed: (i64, i64),
 }
 
 impl Stamp {
-    pub(super) fn of(meta: &Metadata) -> Self {
+    /// The stamp of a file with these attributes.
+    pub fn of(meta: &Metadata) -> Self {
         Self { inode: meta.ino(), size: meta.len(), changed: (meta.ctime(), meta.ctime_nsec()) }
     }
 }
 
 /// Content to store.
-pub(super) enum Content {
+pub enum Content {
+    /// Bytes that were read at once.
     Memory(Arc<[u8]>),
+    /// A large file.
+    #[allow(missing_docs, reason = "the table above explains both")]
     File { file: Arc<File>, size: u64 },
+    /// A long pipe or device.
     Stream(Arc<Mutex<Stream>>),
 }
 
 /// Content that can be read once.
-pub(super) struct Stream {
+pub struct Stream {
     source: Chain<Cursor<Vec<u8>>, Box<dyn Read + Send>>,
     is_begun: bool,
 }
 
 impl Content {
     /// Opens a file, a pipe or a device. Opening a FIFO waits for a writer.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         let meta = file.metadata()?;
         if meta.is_file() && meta.len() > SMALL as u64 {
@@ -58,7 +63,7 @@ impl Content {
     }
 
     /// Takes the content from any reader.
-    pub(super) fn stream(mut source: Box<dyn Read + Send>) -> io::Result<Self> {
+    pub fn stream(mut source: Box<dyn Read + Send>) -> io::Result<Self> {
         let mut head = Vec::new();
         let read = source.by_ref().take(SMALL as u64 + 1).read_to_end(&mut head)?;
         if read <= SMALL {
@@ -69,7 +74,7 @@ impl Content {
     }
 
     /// The size in bytes, if it is known.
-    pub(super) fn size(&self) -> Option<u64> {
+    pub fn size(&self) -> Option<u64> {
         match self {
             Self::Memory(bytes) => Some(bytes.len() as u64),
             Self::File { size, .. } => Some(*size),
@@ -78,7 +83,7 @@ impl Content {
     }
 
     /// A reader from the beginning, for one try.
-    pub(super) fn reader(&self) -> io::Result<Box<dyn Read>> {
+    pub fn reader(&self) -> io::Result<Box<dyn Read>> {
         Ok(match self {
             Self::Memory(bytes) => Box::new(Cursor::new(bytes.clone())),
             Self::File { file, size } => {
