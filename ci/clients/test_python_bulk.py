@@ -94,7 +94,8 @@ def test_a_tree_takes_one_request_for_each_file(site, tmp_path):
             return branches[-1]
 
     branches, size = [], sum(map(len, FILES.values()))
-    assert site.fs.du(f"{site.root}/set") == size and site.fs.glob(f"{site.root}/set/0/1*") == [f"{site.root}/set/0/{n}.bin" for n in (12, 15, 18)]
+    assert site.fs.du(f"{site.root}/set") == size
+    assert site.fs.glob(f"{site.root}/set/0/1*") == [f"{site.root}/set/0/{n}.bin" for n in (12, 15, 18)]
     site.fs.get(f"{site.root}/set", str(tmp_path / "copy"), recursive=True, callback=(got := Counter()))
     assert {name: (tmp_path / "copy" / name).read_bytes() for name in FILES} == FILES and site.gate.calls.total() < len(FILES) + 15
     site.fs.put(str(tmp_path / "copy"), f"{site.root}/new", recursive=True, callback=(put := Counter()))

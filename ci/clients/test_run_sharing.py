@@ -217,7 +217,8 @@ def test_a_list_is_prefetched_and_its_missing_keys_are_named(origin, env, tmp_pa
     lines = [*(f"{number:08}" for number in range(298)), "", "./00000298", "s3://data/set/00000299", "directory/", *absent]
     (tmp_path / "list").write_text("\r\n".join(lines), encoding="utf-16")
     errors = run(env, binary(), "prefetch", "s3://data/set", "--from", "list", status=1).stderr
-    assert [line.split(": ")[1] for line in errors.splitlines() if line.startswith("not loaded")] == [f"s3://data/set/{key}" for key in absent]
+    named = [line.split(": ")[1] for line in errors.splitlines() if line.startswith("not loaded")]
+    assert named == [f"s3://data/set/{key}" for key in absent]
     assert cached(env) == {"s3://data/set/": 300}
     assert "fetched 0 of 1 keys" in run(env, binary(), "prefetch", "--from", "-", given="s3://data/set/00000001\n").stdout
     assert "name their bucket" in run(env, binary(), "prefetch", "--from", "list", status=1).stderr

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from faults import OUTSIDE, Host, Site, site
 from harness import runs
@@ -49,6 +50,13 @@ def fill(directory: pathlib.Path, at: Site) -> int:
     return size
 
 
+def finish(ranks: list[subprocess.Popen[str]]) -> None:
+    """All programs end together, because each run waits for those of the other hosts."""
+    with ThreadPoolExecutor(HOSTS) as threads:
+        list(threads.map(subprocess.Popen.communicate, ranks))
+    assert [rank.returncode for rank in ranks] == [0] * HOSTS
+
+
 class Hosts:
     def __init__(self, at: Site) -> None:
         self.at, self.all = at, [Host(at) for _ in range(HOSTS)]
@@ -66,7 +74,7 @@ class Hosts:
     def copy(self, command: Command) -> float:
         self.erase()
         began = time.monotonic()
-        assert [(each.communicate(), each.returncode)[1] for each in self.start(command)] == [0] * HOSTS
+        finish(self.start(command))
         return time.monotonic() - began
 
     def train(self, path: Callable[[int], object], before: Command = lambda _: [], epochs: int = EPOCHS) -> list[float]:
@@ -78,7 +86,7 @@ class Hosts:
                 print(file=rank.stdin, flush=True)
             assert sum(int(rank.stdout.readline()) for rank in ranks if rank.stdout) == (FILES if epoch else 0)
             times.append(time.monotonic())
-        assert [(each.communicate(), each.returncode)[1] for each in ranks] == [0] * HOSTS
+        finish(ranks)
         return [end - start for start, end in zip(times, times[1:], strict=False)]
 
     def train_with_weir(self, source: object, before: Command = lambda _: []) -> list[float]:

@@ -16,7 +16,7 @@ def reporter(callback: Any, pairs: Sequence[tuple[Any, Any]]) -> Callable[[int, 
 
     def report(number: int, moved: tuple[int, int] | None) -> None:
         with lock:
-            branch, before = branches.pop(number, None) or (callback.branched(*pairs[number]), 0)
+            branch, before = branches.pop(number) if number in branches else (callback.branched(*pairs[number]), 0)
             if moved is None:
                 branch.close()
                 callback.relative_update(1)
