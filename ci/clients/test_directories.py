@@ -181,6 +181,17 @@ def test_a_run_mounts_a_directory_and_a_bucket(env, tmp_path, files, undo):
     assert not (tmp_path / "data").exists()
 
 
+def test_a_mount_outlasts_the_cache(env, tmp_path, files):
+    script = "exec 3<data/train/large; head -c 1000 <&3 >copy; echo; read go; cat <&3 >>copy && cat data/train-2/b"
+    command = runs.command("sh", "-c", script, flags=["--mount", f"{files}=data"])
+    with subprocess.Popen(command, env=env, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as job:
+        job.stdout.readline()
+        [cache] = [pid for pid, words in processes(tmp_path).items() if "run-process cache" in words]
+        os.kill(cache, signal.SIGKILL)
+        assert job.communicate(b"\n")[0] == b"b"
+    assert (tmp_path / "copy").read_bytes() == FILES["train/large"]
+
+
 def test_a_directory_can_be_mounted_over_itself(env, files):
     (files / "train-2/script").write_text("#!/bin/sh\ncat b\n")
     done = run(env, "./script", flags=["--mount", f"..={files}"], before=["env", "-C", files / "train-2"])

@@ -113,3 +113,21 @@ def test_an_error_names_its_file(site, tmp_path):
     with pytest.raises(ZeroDivisionError):
         site.fs.get(f"{site.root}/set2/a", str(tmp_path / "b"), callback=Callback(hooks={"fails": lambda _, value: value and 1 / 0}))
     assert not (tmp_path / "a").exists()
+
+
+def test_a_directory_origin_is_read_as_a_bucket_is(tmp_path):
+    for name, content in FILES.items():
+        (tmp_path / "files" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "files" / name).write_bytes(content)
+    server = node.Node(tmp_path / "node", mountpaths=1)
+    with open(server.config, "a") as config:
+        config.write(f'[[origins]]\nprovider = "dir"\nendpoint = "{tmp_path}/files"\nbucket = "files"\n')
+    server.start()
+    try:
+        fs = fsspec.filesystem("weir", endpoint=server.url)
+        assert fs.cat("dir/files", recursive=True) == {f"dir/files/{name}": content for name, content in FILES.items()}
+        assert bytes(fs.client.read("dir://files/1/4.bin")) == b"xxxx"
+        pytest.raises(OSError, fs.rm, "dir/files/1", recursive=True)
+        assert fs.du("dir/files") == sum(map(len, FILES.values()))
+    finally:
+        server.stop()
