@@ -50,6 +50,9 @@ static int open_file(const char *path, struct fuse_file_info *file) {
     round_trip();
     int fd = openat(top, relative(path), O_RDONLY);
     file->fh = fd;
+    // NFS keeps the pages of an unchanged file. Without a delay there is no page cache, so the count is of the bytes that were read.
+    file->keep_cache = 1;
+    file->direct_io = !control->delay_us;
     return fd < 0 ? -errno : 0;
 }
 
