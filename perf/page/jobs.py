@@ -84,7 +84,7 @@ def staging(result: dict[str, Any]) -> Figure:
 BENCHMARKS = [
     Benchmark("origin", "pytest perf/figures/origin_figures.py", origin, ["torch", "obstore", "runai-model-streamer", "s3torchconnector"]),
     Benchmark("staging", "pytest perf/figures/staging_figures.py --timeout 0", staging, ["torch", "torchvision", "AWS CLI", "s5cmd"],
-              memory_gib=12, seconds_max=2400),
+              memory_gib=20, seconds_max=3000),
     Benchmark("loaders", "pytest perf/figures/loader_figures.py", loaders,
               ["weir", "torch", "pillow", "aistore", "s3torchconnector", "webdataset", "litdata"]),
     Benchmark("mount", "pytest perf/figures/mount_figures.py", mount, ["s3fs", "rclone"]),
