@@ -24,6 +24,7 @@ from harness.losses import until
 from harness.minio import direct, minio
 from harness.mount import needs_fuse
 from harness.mount_site import Site
+from harness.wire import Wire
 
 pytestmark = needs_fuse
 NUMBERS = itertools.count()
@@ -250,9 +251,19 @@ def test_the_download_of_a_missing_range_confirms_its_object(bucket):
 
 def test_readers_that_come_together_share_their_confirmations(bucket):
     bucket.cached("shared", b"x")
-    bucket.gate.fault, bucket.gate.fault_ends = "hangs", time.monotonic() + 3
-    with ThreadPoolExecutor(32) as pool:
-        costs = bucket.cost(lambda: list(pool.map(lambda _: bucket.site.must("GET", f"/{bucket.name}/shared"), range(32))))
+    request = f"GET /{bucket.name}/shared HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {bucket.site.tokens['root']}\r\n\r\n"
+
+    def read_together():
+        bucket.gate.fault, bucket.gate.fault_ends = "hangs", time.monotonic() + 3
+        for wire in wires:
+            wire.send(request.encode())
+        assert [wire.read().body for wire in wires] == [b"x"] * 32
+
+    # On a busy host, the handshakes alone would outlast the origin's pause.
+    with contextlib.ExitStack() as undo:
+        for wire in (wires := [undo.enter_context(Wire(bucket.site.nodes[0].port)) for _ in range(32)]):
+            wire.connect()
+        costs = bucket.cost(read_together)
     assert set(costs) == {"HEAD"} and len(costs) < 16
 
 

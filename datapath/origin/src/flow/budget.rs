@@ -73,7 +73,8 @@ impl Budget {
     pub(crate) fn spare_memory(&self, bytes: usize, rank: Rank) -> Option<OwnedSemaphorePermit> {
         let units = bytes.div_ceil(UNIT_BYTES);
         let take = || self.memory.clone().try_acquire_many_owned(units as u32).ok();
-        self.has_spare_memory(units, rank).then(take)?
+        // Another thread may have taken the same spare memory meanwhile.
+        self.has_spare_memory(units, rank).then(take)?.filter(|_| self.has_spare_memory(0, rank))
     }
 
     /// Memory for a download's buffer, if any is free.
