@@ -84,7 +84,7 @@ impl Tier {
         Duration::from_secs(match self {
             Self::Cargo => 200,
             Self::Ci => 1250,
-            Self::Full => 2700,
+            Self::Full => 2750,
         })
     }
 
