@@ -152,7 +152,7 @@ fn buckets_and_objects_are_copied_and_renamed(world: &World) {
     world.run("weir cp ais://from/train ais://few/").fails(&["add -r"]);
     world.run("weir cp ais://from/x ais://all/x ais://few/").fails(&["would both be ais://few/x"]);
     world.run("weir cp d/x ais://few/").fails(&["weir put"]);
-    world.run("weir mv ais://from/x ais://few/x").fails(&["weir cp ais://from/x ais://few/x"]);
+    world.run("weir mv ais://from ais://few/x").fails(&["add -r"]);
     assert!(world.ok("weir mv ais://few ais://renamed").contains("renamed ais://few to ais://renamed"));
     assert_eq!(world.names("ais://renamed").len(), 4);
     let begun = world.json("weir cp ais://from ais://later --no-wait");
