@@ -4,16 +4,13 @@ use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use pyo3::prelude::*;
-use weir_client::bulk::{Changes, DELETES_MAX, Width};
+use weir_client::bulk::{BATCHES_AT_ONCE, Changes, Width, batches};
 use weir_client::reader::{Failure, parse};
 use weir_client::{Error, Uri};
 
 use crate::buffer::Lent;
 use crate::call::{call, exception};
 use crate::client::Client;
-
-/// The deletions in batches that run at a time.
-const BATCHES_AT_ONCE: usize = 4;
 
 #[pyclass(frozen, module = "weir._native")]
 pub(crate) struct Bulk {
@@ -73,9 +70,7 @@ impl Bulk {
         let uris = uris.iter().map(|uri| parse(uri)).collect::<Result<Vec<_>, _>>().map_err(exception)?;
         call(py, &self.client, |client| {
             let (changes, left) = (Changes::of(client), Mutex::new(Vec::new()));
-            let batches = uris
-                .chunk_by(|a, b| a.bucket == b.bucket)
-                .flat_map(|of_bucket| of_bucket.chunks(DELETES_MAX));
+            let batches = batches(&uris, |uri| &uri.bucket);
             let together = |batch: &[Uri]| {
                 let keys = Vec::from_iter(batch.iter().map(|uri| uri.name.as_str()));
                 if !changes.delete_together(&batch[0].bucket, &keys).map_err(Failure::of(&batch[0].bucket))? {

@@ -25,15 +25,16 @@ impl Client {
 
     /// Whether the cluster has all bytes of an object. Its origin is not asked.
     pub fn is_cached(&self, bucket: &Bucket, key: &str) -> Result<bool> {
-        match self.send(&Request::object(Method::Head, bucket, key).query("presence", 3)) {
-            Err(error) if error.is_missing_object() => Ok(false),
-            response => response.map(|_| true),
-        }
+        self.finds(&Request::object(Method::Head, bucket, key).query("presence", 3))
     }
 
     /// Whether an object exists. For a remote one, this asks its origin.
     pub fn exists_now(&self, bucket: &Bucket, key: &str) -> Result<bool> {
-        match self.send(&Request::object(Method::Head, bucket, key).headers([no_cache()])) {
+        self.finds(&asking_origin(bucket, key))
+    }
+
+    fn finds(&self, head: &Request<'_>) -> Result<bool> {
+        match self.send(head) {
             Err(error) if error.is_missing_object() => Ok(false),
             response => response.map(|_| true),
         }
@@ -79,20 +80,17 @@ impl Client {
 
     /// Copies an object within the cluster. With `latest`, a cached source is revalidated first.
     pub fn copy_object(&self, from: (&Bucket, &str), to: (&Bucket, &str), latest: bool) -> Result<()> {
-        let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1)).idempotent();
-        self.execute(&if latest { request.query("latest-ver", true) } else { request })
+        self.execute(&copying(from, to, latest))
     }
 
     /// The version that the origin has now.
     pub(crate) fn head_now(&self, bucket: &Bucket, key: &str) -> Result<Version> {
-        Version::of(&self.send(&Request::object(Method::Head, bucket, key).headers([no_cache()]))?)
+        Version::of(&self.send(&asking_origin(bucket, key))?)
     }
 
     /// Copies the current version of an object. Only the responses to mounts and renames name its ETag.
     pub(crate) fn copy_latest(&self, from: (&Bucket, &str), to: (&Bucket, &str)) -> Result<Option<String>> {
-        let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1));
-        let response = self.send(&request.query("latest-ver", true).idempotent())?;
-        Ok(response.headers.get(SOURCE_ETAG_HEADER).map(str::to_owned))
+        Ok(self.send(&copying(from, to, true))?.headers.get(SOURCE_ETAG_HEADER).map(str::to_owned))
     }
 
     /// Deletes an object unless it is gone. Another ETag gives [`Error::Changed`].
@@ -153,6 +151,15 @@ impl Client {
 fn reading<'a>(method: Method, bucket: &'a Bucket, key: &'a str, member: Option<&str>) -> Request<'a> {
     let request = Request::object(method, bucket, key);
     if let Some(member) = member { request.query("archpath", member) } else { request }
+}
+
+fn asking_origin<'a>(bucket: &'a Bucket, key: &'a str) -> Request<'a> {
+    Request::object(Method::Head, bucket, key).headers([no_cache()])
+}
+
+fn copying<'a>(from: (&'a Bucket, &'a str), to: (&Bucket, &str), latest: bool) -> Request<'a> {
+    let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1)).idempotent();
+    if latest { request.query("latest-ver", true) } else { request }
 }
 
 pub(super) fn writing<'a>(method: Method, bucket: &'a Bucket, key: &'a str) -> Request<'a> {

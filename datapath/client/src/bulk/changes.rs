@@ -8,12 +8,18 @@ use std::sync::{Mutex, PoisonError};
 
 use percent_encoding::utf8_percent_encode;
 use weir_types::Bucket;
+use weir_types::limits::S3_PAGE_MAX;
 use weir_xml::Element;
 
 use crate::{Client, Method, PATH, Result, Uri};
 
-/// The keys of one DeleteObjects.
-pub const DELETES_MAX: usize = 1000;
+/// The batches of deletions that run at a time. S3 takes about 3,500 deletions a second for each prefix.
+pub const BATCHES_AT_ONCE: usize = 4;
+
+/// Divides objects into the batches of [`Changes::delete_together`].
+pub fn batches<T>(objects: &[T], bucket: fn(&T) -> &Bucket) -> impl Iterator<Item = &[T]> {
+    objects.chunk_by(move |a, b| bucket(a) == bucket(b)).flat_map(|of_bucket| of_bucket.chunks(S3_PAGE_MAX))
+}
 
 /// The changes of one call or command.
 pub struct Changes<'c> {
@@ -69,7 +75,7 @@ impl<'c> Changes<'c> {
         )
     }
 
-    /// Deletes up to [`DELETES_MAX`] keys with one request. A missing key counts as deleted. If this returns false, some keys may
+    /// Deletes one of the [`batches`] with one request. A missing key counts as deleted. If this returns false, some keys may
     /// be left, and the caller deletes them one by one.
     pub fn delete_together(&self, bucket: &Bucket, keys: &[&str]) -> Result<bool> {
         // XML cannot carry all control characters. A few keys would not repay the question about the bucket's name.

@@ -11,6 +11,6 @@ mod content;
 mod files;
 mod threads;
 
-pub use changes::{Changes, DELETES_MAX};
+pub use changes::{BATCHES_AT_ONCE, Changes, batches};
 pub use content::{Content, Stamp};
 pub use threads::{Width, in_threads};

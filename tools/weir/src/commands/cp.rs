@@ -148,10 +148,7 @@ fn one_by_one(
 ) -> Result<(), ToolError> {
     let changes = Changes::of(&context.client);
     let total = parallel::counted(context, copies, |(copy, source, size)| {
-        [&source, &copy]
-            .into_iter()
-            .try_for_each(|uri| ObjectUri::new(&uri.bucket, &uri.name).map(drop))
-            .map_err(ToolError::Usage)?;
+        expect_objects([&source, &copy])?;
         changes
             .copy(&source, &copy, follow.latest || follow.sync)
             .map_err(|error| absent(context, &source, error.into()))?;
@@ -182,6 +179,13 @@ fn within_bucket(
     );
     expect_apart(from, copies.iter().map(|(copy, source, _)| (source, copy)))?;
     one_by_one(context, copies, follow)
+}
+
+/// Fails unless both URIs have valid keys.
+pub(super) fn expect_objects(uris: [&Uri; 2]) -> Result<(), ToolError> {
+    uris.into_iter()
+        .try_for_each(|uri| ObjectUri::new(&uri.bucket, &uri.name).map(drop))
+        .map_err(ToolError::Usage)
 }
 
 /// Fails if there is no source, or if a destination is also a source.

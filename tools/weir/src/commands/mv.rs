@@ -6,7 +6,7 @@ use serde_json::json;
 use weir_ais::LsoFlags;
 use weir_client::bulk::Changes;
 
-use super::cp::{expect_apart, named, place};
+use super::cp::{expect_apart, expect_objects, named, place};
 use super::jobs::Waiting;
 use super::{Context, absent, parallel, rm};
 use crate::complete;
@@ -90,10 +90,7 @@ fn move_all(context: &Context, named: &Uri, mut pairs: Vec<(Uri, Uri)>) -> Resul
     expect_apart(named, pairs.iter().map(|(from, to)| (from, to)))?;
     let changes = Changes::of(&client);
     let total = parallel::counted(context, pairs, |(from, to)| {
-        [&from, &to]
-            .into_iter()
-            .try_for_each(|uri| ObjectUri::new(&uri.bucket, &uri.name).map(drop))
-            .map_err(ToolError::Usage)?;
+        expect_objects([&from, &to])?;
         let etag = changes.copy_current(&from, &to).map_err(|error| absent(context, &from, error.into()))?;
         Ok(client.delete_if_match(&from.bucket, &from.name, &etag).map(|()| 0)?)
     })?;

@@ -34,8 +34,8 @@ impl Total {
     }
 }
 
-/// Runs `work` over `items` on `jobs` threads, or on as many as the link needs. A failure does not stop the other items, unless they would all fail too
-/// ([`ToolError::ends_all`]). An error from the iterator itself ends the list.
+/// Runs `work` over `items` on `jobs` threads, or on as many as the link needs. A failure does not stop the other items,
+/// unless they would all fail too ([`ToolError::ends_all`]). An error from the iterator itself ends the list.
 pub(crate) fn run<T: Send>(
     jobs: impl Into<Option<usize>>,
     items: impl Iterator<Item = Result<T, ToolError>> + Send,

@@ -7,7 +7,7 @@ use clap_complete::engine::ArgValueCompleter;
 use parking_lot::Mutex;
 use serde_json::json;
 use weir_ais::LsoFlags;
-use weir_client::bulk::{Changes, DELETES_MAX};
+use weir_client::bulk::{BATCHES_AT_ONCE, Changes, batches};
 
 use super::{Context, absent, listed_object, names_with, parallel};
 use crate::complete;
@@ -16,9 +16,6 @@ use crate::output::printable;
 use crate::progress::Parts;
 use crate::template;
 use crate::uri::{ObjectUri, Uri, keys};
-
-/// S3 takes about 3,500 deletions a second for each prefix.
-const BATCHES_AT_ONCE: usize = 4;
 
 #[derive(Args, Debug)]
 pub(crate) struct RmArgs {
@@ -85,13 +82,9 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
 }
 
 /// Returns the objects that must still be deleted one by one.
-pub(super) fn delete_in_batches(
-    context: &Context,
-    objects: Vec<ObjectUri>,
-) -> Result<Vec<ObjectUri>, ToolError> {
+fn delete_in_batches(context: &Context, objects: Vec<ObjectUri>) -> Result<Vec<ObjectUri>, ToolError> {
     let (changes, left) = (Changes::of(&context.client), Mutex::new(Vec::new()));
-    let batches =
-        objects.chunk_by(|a, b| a.bucket == b.bucket).flat_map(|of_bucket| of_bucket.chunks(DELETES_MAX));
+    let batches = batches(&objects, |object| &object.bucket);
     let (bar, done) = (Mutex::new(Parts::start(context.progress, "objects")), AtomicUsize::new(0));
     let deleted = parallel::run(BATCHES_AT_ONCE, batches.map(Ok), |batch| {
         match changes.delete_together(
