@@ -84,19 +84,20 @@ struct Part {
     task: JoinHandle<()>,
     round: Round,
     begun: Instant,
+    /// Shared with the task, which may end on its thread after the reader has dropped the part.
     #[expect(dead_code, reason = "held for its drop")]
-    memory: OwnedSemaphorePermit,
+    memory: Arc<OwnedSemaphorePermit>,
 }
 
 impl Part {
     /// Begins to read a range, if the node can spare a request and the memory.
     fn read(version: &Arc<Version>, at: u64, end: u64, rank: Rank, round: Round) -> Option<Self> {
         let shared = &version.shared;
-        let memory = shared.budget.spare_memory((end - at) as usize, rank)?;
-        let request = shared.budget.spare_request()?;
+        let memory = Arc::new(shared.budget.spare_memory((end - at) as usize, rank)?);
+        let permits = (shared.budget.spare_request()?, memory.clone());
         let ((sender, pieces), version) = (mpsc::unbounded(), version.clone());
         let read = async move {
-            let _request = request;
+            let _permits = permits;
             let wait_max = version.shared.config.throttled_max;
             if let Err(error) = version
                 .origin

@@ -32,8 +32,9 @@ pub(super) async fn open(
             clock::sleep(limit - waited).await;
             (waited, limit) = (limit, usual.late_after(0));
         }
-        if let Some(_request) = shared.budget.spare_request()
+        if shared.budget.has_spare_request()
             && Box::pin(may_repeat(shared, origin, object)).await
+            && let Some(_request) = shared.budget.spare_request()
             // Boxed: each read would hold the state of a second request.
             && let Ok(opened) = Box::pin(ask()).await
         {

@@ -92,7 +92,7 @@ impl Budget {
         self.has_spare_request() && self.has_spare_memory(1, rank)
     }
 
-    fn has_spare_request(&self) -> bool {
+    pub(crate) fn has_spare_request(&self) -> bool {
         self.requests_in_use() < self.spare_requests_max()
     }
 
