@@ -52,6 +52,8 @@ struct Shared {
     /// Carries doubts from one process of the node to the next.
     file: OnceLock<Box<dyn Doubts>>,
     writes: WriteCounts,
+    /// The time at which each of those counters last changed.
+    write_times: WriteCounts,
 }
 
 /// Counts the beginnings and ends of writes. Names share a counter if their hashes agree.
@@ -151,8 +153,8 @@ impl Names {
 
 impl CacheGuard {
     pub(crate) fn new(time: Time) -> Self {
-        let (signs, names, file, writes) = Default::default();
-        Self(Arc::new(Shared { time, signs, names, file, writes }))
+        let (signs, names, file, writes, write_times) = Default::default();
+        Self(Arc::new(Shared { time, signs, names, file, writes, write_times }))
     }
 
     pub(crate) fn signs(&self) -> &Signs {
@@ -220,6 +222,12 @@ impl CacheGuard {
     /// Notes that the origin may have another object than the node knew. Earlier answers about the name stop counting.
     pub fn note_change(&self, digest: u64) {
         self.0.writes.of(digest).fetch_add(1, Ordering::SeqCst);
+        self.0.write_times.of(digest).fetch_max(self.0.time.now(), Ordering::SeqCst);
+    }
+
+    /// No write of the name has begun or ended in this process after this time.
+    pub(crate) fn last_write(&self, digest: u64) -> Moment {
+        self.0.write_times.of(digest).load(Ordering::SeqCst)
     }
 
     /// Registers a download. Call this before the request to the origin. `outdated` is set when a write of the

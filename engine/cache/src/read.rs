@@ -207,6 +207,15 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     })
 }
 
+/// Whether this target would know of every write-through of the name within the last `time`, and knows of none.
+pub fn is_unwritten(cache: &Cache, name: Name<'_>, time: Duration) -> bool {
+    let (rule, since) = (Rule::of(name), cache.now().saturating_sub(crate::cache::nanos(time)));
+    let has_rivals =
+        name.stands_in || rule.has_other_owners || is_bypassed(name) || cache.lacks_lease(name, since);
+    !has_rivals
+        && rule.outdated_until.max(cache.term_began(name)).max(cache.guard.last_write(name.digest)) < since
+}
+
 /// Whether every read of this kind asks the origin.
 pub fn is_always_revalidated(name: Name<'_>, want: Want) -> bool {
     Rule::of_read(name, want).age == Age::Max(0)

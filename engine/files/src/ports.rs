@@ -120,6 +120,8 @@ pub trait Cluster: Send + Sync {
     }
     /// Like one attempt of [`Cluster::head`], but first recalls another mount's delegation.
     fn look_up(&self, path: &str) -> Result<Option<Stored>>;
+    /// Whether a remote key's owner is sure that it has had no write through the cluster for this long. The origin is not asked.
+    fn is_unwritten(&self, path: &str, time: Duration) -> bool;
     /// Takes or renews the delegation of a file that was opened at this index. `false` means: upload now.
     fn delegate(&self, path: &str, opened: Option<u64>) -> bool;
     /// Returns the delegation, if this mount has it. After a failure it expires.

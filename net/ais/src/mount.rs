@@ -41,6 +41,9 @@ pub const DIR_REMOVED_HEADER: &str = "Weir-Dir-Removed";
 pub const MKDIR_PREFIX: &str = "mkdir-";
 /// In a HEAD, with the value `1`: asks for the keys to which recent renames have moved objects from this key.
 pub const TRACE_HEADER: &str = "Weir-Trace";
+/// In a HEAD, with a time in milliseconds: asks whether the key has not been written through the cluster for that long.
+/// The response is 204, and has this field if that is certain.
+pub const UNWRITTEN_HEADER: &str = "Weir-Unwritten";
 /// The ETags that an object's bytes had before, with commas between them.
 pub const FORMER_ETAGS_HEADER: &str = "Weir-Former-Etags";
 /// In a 410: the new key, percent-encoded. In the response to a trace: all keys, with commas between them.

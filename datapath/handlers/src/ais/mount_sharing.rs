@@ -72,6 +72,10 @@ impl Ais<'_, '_> {
                 shard.handle.sleep(RECALL_POLL).await;
             }
         }
+        if let (ObjectOp::Head(_), Some(ms)) = (&op, self.mount_number(mount::UNWRITTEN_HEADER)?) {
+            let answer = self.unwritten(place, Duration::from_millis(ms)).await?;
+            return self.answer(conn, Op::Head, answer).await;
+        }
         let conditions = self.stated_conditions();
         // The condition of a copy is about another key.
         let is_checked = self.is_checked_by_owner(place) && !matches!(op, ObjectOp::Copy { .. });
@@ -90,6 +94,19 @@ impl Ais<'_, '_> {
             Ok(()) => self.here(conn, body, place, op).await,
             Err(failure) => self.answer_change(conn, Op::Put, place, Err(failure)).await,
         }
+    }
+
+    /// The response that vouches for a mount's recent listing. A renamed directory appears without a write of its marker.
+    async fn unwritten(&self, place: &Place, time: Duration) -> Result<Answer, Refusal> {
+        let since = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(time);
+        let is_unwritten = place.bucket.is_remote()
+            && renames(place).all(|(job, _)| job.ended_ns.is_some_and(|ns| Duration::from_nanos(ns) < since))
+            && latest::is_unwritten(self.request.shard, place, time).await?;
+        Ok(if is_unwritten {
+            Answer::new(204).header(mount::UNWRITTEN_HEADER, "1")
+        } else {
+            Answer::new(204)
+        })
     }
 
     /// Whether the request writes a changed file through to the origin, or asks for the version on which to base that change.

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
     CHECK_HEADER, DELEGATE_HEADER, DIR_GAP_HEADER, DIR_MAP_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER,
     LOCK_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, NO_CONFLICT, OPENED_HEADER, RECALL_HEADER,
-    RETURN_HEADER, ROOM_HEADER, TRACE_HEADER,
+    RETURN_HEADER, ROOM_HEADER, TRACE_HEADER, UNWRITTEN_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
@@ -99,6 +99,13 @@ impl Cluster for Client {
             };
         }
         Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
+    }
+
+    fn is_unwritten(&self, path: &str, time: Duration) -> bool {
+        let fields = [self.id_in(RECALL_HEADER), (UNWRITTEN_HEADER, time.as_millis().to_string())];
+        let answer =
+            self.cluster.send_with(&self.about(Method::Head, path).headers(fields), &mut Tries::single());
+        answer.is_ok_and(|answer| answer.headers.get(UNWRITTEN_HEADER).is_some())
     }
 
     fn delegate(&self, path: &str, since: Option<u64>) -> bool {

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use weir_auth::Grant;
@@ -42,6 +43,13 @@ pub(crate) async fn for_read(shard: &Rc<Shard>, place: &Place) -> Result<State, 
 /// The pending object, or else the cached one if it is stored in one piece, even if it has expired.
 pub async fn in_cluster(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
     Ok(lookup::existing(place, lookup::state(shard, place).await?)?.complete())
+}
+
+/// Whether the key is known not to have changed through the cluster within the last `time`. It never asks the origin.
+pub async fn is_unwritten(shard: &Shard, place: &Place, time: Duration) -> Result<bool, Failure> {
+    // A pending change becomes a write-through before it ends, so this order misses neither.
+    Ok(!lookup::is_pending(shard, place).await?
+        && read::is_unwritten(&shard.shared.cache, place.cached_name(shard), time))
 }
 
 /// The object's metadata, if the cluster has all its bytes. If it `revalidates`, a cached object must be within its TTL.

@@ -89,3 +89,8 @@ pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>
     note::lookup(&place.bucket, weir_types::meter::with(|meter| meter.facts.used_origin) == Some(false));
     Ok(record)
 }
+
+/// Whether the key has a change that its origin lacks.
+pub(crate) async fn is_pending(shard: &Shard, place: &Place) -> Result<bool, Failure> {
+    Ok(place.writes_back() && matches!(state(shard, place).await?, Resolved::Pending(..) | Resolved::Deleted))
+}

@@ -122,6 +122,7 @@ impl FileSystem {
     ) -> Result<()> {
         self.expect_current(node)?;
         let ([dir], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
+        self.with_caller(thread, |caller| caller.listed = Some(super::recent::digest(&dir)));
         let (began_ns, mut at, mut tree) = (self.host.now_ns(), offset, self.tree());
         if offset == 0 || tree.reader(handle).is_none() {
             let reader = self.new_reader(&tree, &dir);

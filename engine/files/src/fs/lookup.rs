@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::recent::digest;
 use super::state::{FOREVER, FileSystem, ROUNDS_MAX, nanos};
 use crate::callers::{Step, Visit};
 use crate::inode::Mtime;
@@ -103,8 +104,8 @@ impl FileSystem {
         let find = || self.listings.lock().find(dir, name, began_ns);
         let (mut found, mut may_list) = (find(), true);
         if let Found::Ask(query) = &found {
-            let digest = xxh3_64([dir, &query.after].concat().as_bytes());
-            let _turn = self.listing_turns[digest as usize % self.listing_turns.len()].lock();
+            let place = digest(&[dir, &query.after].concat());
+            let _turn = self.listing_turns[place as usize % self.listing_turns.len()].lock();
             if let Found::Ask(query) = find() {
                 match self.fetch_page(dir, &query, Retry::Never) {
                     Err(failure) if failure.errno == Errno::EACCES => may_list = false,
@@ -152,9 +153,13 @@ impl FileSystem {
         if let Some(named) = self.options.is_writable.then(|| self.look_up_scanned(&path, thread)).flatten() {
             return Ok(named);
         }
-        let meaning = self.resolve(&path)?;
+        let (meaning, asked_ns) = match (self.host.now_ns(), self.free_since(&path, thread)) {
+            (_, Some(asked_ns)) => (Meaning::Absent, asked_ns),
+            (now_ns, None) => (self.resolve(&path)?, now_ns),
+        };
         let named = self.enter(&mut self.tree(), &path, &meaning);
         self.with_caller(thread, |caller| match meaning {
+            Meaning::Absent if named.node == 0 => caller.miss(digest(&path), asked_ns),
             Meaning::Dir(page) => caller.page = page.map(|page| (named.node, page)),
             // The last listing has stood in for the origin.
             Meaning::File(stored) if stored.etag.is_empty() && self.cluster.is_remote() => {}
@@ -172,10 +177,13 @@ impl FileSystem {
             .page_of(dir, name)
             .filter(|page| ttl_ns > 0 && page.get(name).is_some())?
             .clone();
-        let place = xxh3_64_with_seed(page.after.as_bytes(), xxh3_64(dir.as_bytes()));
-        let (visit, (asked_ns, arrived_ns)) = self.with_caller(thread, |caller| {
-            Some((caller.scan.note(place, page.position(name))?, caller.scan.fetched_ns))
-        })?;
+        let place = xxh3_64_with_seed(page.after.as_bytes(), digest(dir));
+        let ((visit, is_scanning), (asked_ns, arrived_ns)) = self.with_caller(thread, |caller| {
+            (caller.scan.note(place, page.position(name)), caller.scan.fetched_ns)
+        });
+        if !is_scanning && (visit == Visit::Later || !self.is_as_listed(path, thread)) {
+            return None;
+        }
         // A slow origin must not use up that second.
         let age_ns = ttl_ns.min(SECOND_NS);
         let mut oldest_ns =
@@ -223,11 +231,19 @@ impl FileSystem {
         let last = self.last_known(path);
         let head = || self.cluster.look_up(path);
         // A directory hides an object of its name, but a known file is not worth a listing for each open.
-        let object = matches!(last, Some(Some(Entry::File(_)))).then(head);
-        if let Some(Ok(Some(stored))) = object {
-            return Ok(Meaning::File(stored));
-        }
-        let unlisted = match self.first_page(path, Retry::Never) {
+        let list = || self.first_page(path, Retry::Never);
+        let (page, object) = match last {
+            Some(Some(Entry::File(_))) => match head() {
+                Ok(Some(stored)) => return Ok(Meaning::File(stored)),
+                object => (list(), Some(object)),
+            },
+            Some(None) | None if self.options.is_writable && self.cluster.is_remote() => {
+                let (page, object) = self.together(list, head);
+                (page, Some(object))
+            }
+            _ => (list(), None),
+        };
+        let unlisted = match page {
             Ok(page) if !page.is_void() => return Ok(Meaning::Dir(Some(page))),
             Ok(_) | Err(Failure { errno: Errno::EACCES, .. }) => None,
             Err(failure) if failure.ends_optional_request() => {

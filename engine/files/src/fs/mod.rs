@@ -48,6 +48,7 @@ mod names;
 mod open;
 mod pages;
 mod read;
+mod recent;
 mod rename;
 mod staging;
 mod stat;

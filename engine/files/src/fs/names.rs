@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::dir_times::MANY_KEYS;
 use super::dirs::as_stale;
 use super::lookup::{Meaning, Named};
+use super::recent::digest;
 use super::state::{FileSystem, Request};
 use crate::path_locks::Mode;
-use crate::{Creator, Entry, Errno, Expect, Failure, Page, Result, Retry, SECOND_NS, Tree, Use, path};
+use crate::{Creator, Entry, Errno, Expect, Failure, Page, Result, Retry, SECOND_NS, Tree, path};
 
 /// Directories without a marker or an object that a mount keeps in memory.
 const OWN_NAMES_MAX: usize = 100_000;
@@ -21,7 +22,7 @@ impl FileSystem {
         let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
         let has_marker = self.store_marker(&path, Creator::Mkdir(self.token(request)))?;
         if has_marker {
-            self.expect_no_rival(&path::marker(&path), &path)?;
+            self.expect_no_rival(&path, true, request.thread)?;
         }
         let mut tree = self.tree();
         if !has_marker && tree.own_count() >= OWN_NAMES_MAX {
@@ -43,8 +44,13 @@ impl FileSystem {
     }
 
     /// A file and a directory claim one name under two keys. Each creator checks the other key afterwards, so at most one wins.
-    pub(super) fn expect_no_rival(&self, claimed: &str, rival: &str) -> Result<()> {
-        if !matches!(self.cluster.head(rival, false, Retry::Never), Ok(Some(_))) {
+    pub(super) fn expect_no_rival(&self, path: &str, is_dir: bool, thread: u32) -> Result<()> {
+        let (marker, asked_ns) =
+            (path::marker(path), self.with_caller(thread, |caller| caller.claim(digest(path))));
+        let (claimed, rival) = if is_dir { (&*marker, path) } else { (path, &*marker) };
+        if asked_ns.is_some_and(|asked_ns| self.is_unwritten_since(rival, asked_ns))
+            || !matches!(self.cluster.head(rival, false, Retry::Never), Ok(Some(_)))
+        {
             return Ok(());
         }
         self.cluster.delete(claimed, &Expect::Any, None).and(Err(Errno::EEXIST.into()))
@@ -59,23 +65,55 @@ impl FileSystem {
         }
     }
 
-    /// Gives a path's directory a marker, if it would vanish with that path. Failing that, it stays in this mount.
-    pub(super) fn keep_parent(&self, path: &str, request: Request) {
+    /// Counts a path off the keys of its directory. Returns how many are left, if they were counted lately.
+    fn count_off(&self, path: &str) -> Option<u32> {
         let (dir, mut tree) = (path::split(path).0, self.tree());
         if dir.is_empty() {
-            return;
+            return Some(MANY_KEYS);
         }
+        let node = tree.named(dir)?;
+        let using = tree.using(node).filter(|using| self.host.now_ns() < using.counted_ns + COUNT_TTL_NS)?;
+        using.keys = using.keys.saturating_sub(1);
+        Some(using.keys)
+    }
+
+    /// Gives a path's directory a marker, if it would vanish with that path. Failing that, it stays in this mount.
+    pub(super) fn keep_parent(&self, path: &str, request: Request) {
+        if self.count_off(path).is_none_or(|left| left < MANY_KEYS) {
+            self.mark_parent_if_alone(path, request);
+        }
+    }
+
+    /// The same around a file's deletion. If other keys were counted lately, the listing only looks for other hosts that have
+    /// deleted them since, and so the deletion does not wait for it.
+    fn keep_parent_of_deleted(
+        &self,
+        path: &str,
+        request: Request,
+        delete: impl Fn() -> Result<()> + Sync,
+    ) -> Result<()> {
+        let mark = || self.mark_parent_if_alone(path, request);
+        match self.count_off(path) {
+            Some(MANY_KEYS..) => {}
+            Some(1..) if self.cluster.is_remote() => return self.together(mark, delete).1,
+            _ => mark(),
+        }
+        delete()
+    }
+
+    fn mark_parent_if_alone(&self, path: &str, request: Request) {
+        let (dir, name) = path::split(path);
         // The successor of a stale directory may have no inode.
-        let node = tree.named(dir).unwrap_or(0);
-        let is_recent = |using: &&mut Use| self.host.now_ns() < using.counted_ns + COUNT_TTL_NS;
-        if let Some(using) = tree.using(node).filter(|using| using.keys > MANY_KEYS).filter(is_recent) {
-            using.keys -= 1;
-            return;
-        }
-        drop(tree);
+        let node = self.tree().named(dir).unwrap_or(0);
         if let Ok(page) = self.first_page(dir, Retry::Never) {
-            self.note_page(&mut self.tree(), node, &page);
-            if page.has_marker || page.count() > 1 {
+            let is_listed =
+                page.until().is_some() || page.get(name).or(page.get(&path::marker(name))).is_some();
+            let mut tree = self.tree();
+            self.note_page(&mut tree, node, &page);
+            tree.using(node)
+                .into_iter()
+                .for_each(|using| using.keys -= u32::from(is_listed && using.keys > 0));
+            if page.has_marker || page.count() > usize::from(is_listed) {
                 return;
             }
         }
@@ -118,12 +156,14 @@ impl FileSystem {
         if node == 0 && request.is_resent {
             return Ok(());
         }
-        self.keep_parent(&path, request);
         if self.with_draft(node, |draft| draft.expect == Expect::Absent && draft.in_doubt.is_none())
-            != Some(true)
+            == Some(true)
         {
+            self.keep_parent(&path, request);
+        } else {
             self.keep_open_files(&path, None)?;
-            self.cluster.delete(&path, &Expect::Any, since).map_err(as_stale)?;
+            let delete = || self.cluster.delete(&path, &Expect::Any, since);
+            self.keep_parent_of_deleted(&path, request, delete).map_err(as_stale)?;
         }
         self.note_deleted(&path);
         Ok(())

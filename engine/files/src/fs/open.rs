@@ -7,7 +7,7 @@ use super::state::{FileSystem, Request};
 use super::upload::Occasion;
 use crate::draft::{Backlog, Pattern};
 use crate::path_locks::Mode;
-use crate::{Creator, Draft, Entry, Errno, Failure, Handle, Inode, Result, Retry, SECOND_NS, Tree, path};
+use crate::{Creator, Draft, Entry, Errno, Failure, Handle, Inode, Result, Retry, SECOND_NS, Tree};
 
 /// How long readers wait for a writer that comes again for a new inode.
 const RESERVED_MAX_NS: u64 = 2 * SECOND_NS;
@@ -45,7 +45,7 @@ impl FileSystem {
             .then(|| self.cluster.create(&path, Creator::Other(self.token(request))))
             .transpose()?;
         if claim.is_some() {
-            self.expect_no_rival(&path, &path::marker(&path))?;
+            self.expect_no_rival(&path, false, request.thread)?;
         } else {
             draft.is_changed = true;
             if flags.truncates {

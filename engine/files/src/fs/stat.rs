@@ -111,8 +111,10 @@ impl FileSystem {
         });
         let (path, is_idle) =
             self.with_inode(node, |inode| (inode.path().to_owned(), inode.using.handles == 0))?;
-        if needs_head == Some(true)
-            && is_idle
+        let is_due = needs_head == Some(true) && is_idle;
+        if is_due && !self.cluster.caches_metadata() && self.is_as_listed(&path, thread) {
+            self.with_caller(thread, |caller| caller.refilled_ns += HEAD_NS);
+        } else if is_due
             && let Ok((tree, meaning)) = self.revalidate_file(node, &path, thread)
             && !tree.get(node).is_some_and(Inode::is_named)
         {

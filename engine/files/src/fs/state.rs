@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -270,6 +270,18 @@ impl FileSystem {
     /// The idempotency token of a request.
     pub(super) fn token(&self, request: Request) -> u64 {
         self.options.id ^ request.id
+    }
+
+    /// Makes two requests in one round trip.
+    pub(super) fn together<A: Send + Sync, B: Send + Sync>(
+        &self,
+        a: impl Fn() -> A + Sync,
+        b: impl Fn() -> B + Sync,
+    ) -> (A, B) {
+        let (of_a, of_b) = (OnceLock::new(), OnceLock::new());
+        self.host
+            .in_parallel(2, &|at| if at == 0 { _ = of_a.get_or_init(&a) } else { _ = of_b.get_or_init(&b) });
+        (of_a.into_inner().unwrap_or_else(a), of_b.into_inner().unwrap_or_else(b))
     }
 
     /// Repeats a call through an outage or a directory rename.

@@ -7,6 +7,7 @@ mod kernel;
 mod listings;
 mod locks;
 mod prefix;
+mod round_trips;
 mod seeded;
 mod swaps;
 
@@ -275,7 +276,11 @@ fn a_write_that_a_link_would_miss_fails() {
 
 #[test]
 fn a_file_and_a_directory_do_not_both_get_a_name() {
-    let (bucket, [host, mut other]) = site(false);
+    [false, true].into_iter().for_each(claim_both);
+}
+
+fn claim_both(is_remote: bool) {
+    let (bucket, [host, mut other]) = site(is_remote);
     let [dir, file] = ["dir", "file"].map(|path| host.name(path).unwrap().0);
     other.make_dir("dir").and(other.save("file", "x", b"1")).unwrap();
     let (flags, request) = (

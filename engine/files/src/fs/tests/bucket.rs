@@ -42,6 +42,10 @@ pub(super) struct Bucket {
     pub(super) traffic: (u64, u64),
     /// The number of requests.
     pub(super) requests: u64,
+    /// The number of those that wait for an origin.
+    pub(super) origin_requests: u64,
+    /// The keys that were changed lately. A test clears it to let time pass, or to play a direct writer.
+    pub(super) written: BTreeSet<String>,
     tokens: BTreeSet<(String, u64)>,
     pub(super) clock: u64,
     /// The time of each marker's last `mkdir` or `rmdir`, since the last failover.
@@ -60,6 +64,7 @@ pub(super) struct Bucket {
 impl Bucket {
     pub(super) fn put(&mut self, key: &str, bytes: Vec<u8>, log: Option<LogId>) -> Stored {
         self.clock += 1;
+        self.written.insert(key.into());
         let (size, etag) = (bytes.len() as u64, xxhash_rust::xxh3::xxh3_64(&bytes).to_string());
         let version = if self.is_remote {
             Version::of_origin(size, self.clock, &etag)
@@ -75,6 +80,7 @@ impl Bucket {
         let (bytes, old) = self.objects[from].clone();
         if is_move {
             self.objects.remove(from);
+            self.written.insert(from.into());
             self.moves.push((from.into(), to.into()));
         }
         self.put(to, bytes, old.log.filter(|_| is_move));
@@ -150,8 +156,13 @@ impl Link {
         }
     }
 
+    fn ask_origin<T>(&self, work: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
+        self.0.lock().origin_requests += 1;
+        self.ask(work)
+    }
+
     fn change<T>(&self, work: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
-        self.ask(|bucket| {
+        self.ask_origin(|bucket| {
             let done = work(bucket)?;
             match bucket.fault.take() {
                 Some(Fault::LostResponse) => {
@@ -181,7 +192,7 @@ impl Cluster for Link {
     }
 
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, _: Retry) -> Result<Page> {
-        self.ask(|bucket| {
+        self.ask_origin(|bucket| {
             let prefix = if dir.is_empty() { String::new() } else { path::marker(dir) };
             let within = bucket.objects.iter().filter(|(key, _)| !key.starts_with(path::OUTSIDE));
             let rows = within.filter_map(|(key, (_, stored))| {
@@ -205,7 +216,7 @@ impl Cluster for Link {
     }
 
     fn head(&self, path: &str, _: bool, _: Retry) -> Result<Option<Stored>> {
-        self.ask(|bucket| Ok(bucket.objects.get(path).map(|(_, stored)| stored.clone())))
+        self.ask_origin(|bucket| Ok(bucket.objects.get(path).map(|(_, stored)| stored.clone())))
     }
 
     fn look_up(&self, path: &str) -> Result<Option<Stored>> {
@@ -216,6 +227,11 @@ impl Cluster for Link {
             return Err(Failure::of_outage(Outage::Rename, "recalled"));
         }
         self.head(path, false, Retry::Never)
+    }
+
+    fn is_unwritten(&self, path: &str, _: Duration) -> bool {
+        let is_quiet = |bucket: &Bucket| bucket.renames.is_empty() && !bucket.delegations.contains_key(path);
+        self.ask(|bucket| Ok(is_quiet(bucket) && !bucket.written.contains(path))).unwrap_or(false)
     }
 
     fn delegate(&self, path: &str, opened: Option<u64>) -> bool {
@@ -360,6 +376,7 @@ impl Cluster for Link {
             bucket.expect_unmoved(&[path], since)?;
             if bucket.meets(path, expect) {
                 bucket.objects.remove(path);
+                bucket.written.insert(path.into());
             }
             Ok(())
         })

@@ -1,0 +1,61 @@
+//! The requests that wait for an origin, and the changes of other hosts that must show without them.
+
+use super::site;
+use crate::Errno;
+
+#[test]
+fn a_thread_that_fills_a_directory_only_claims_and_uploads_each_file() {
+    let (bucket, [mut host, mut other]) = site(true);
+    (0..9).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
+    let before = bucket.lock().origin_requests;
+    (9..29).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
+    assert_eq!(bucket.lock().origin_requests - before, 2 * 20);
+
+    other.save("file", "w", b"2").and(other.make_dir("dir")).unwrap();
+    assert!(host.load("file").unwrap() == b"2" && host.list("dir").unwrap().is_empty());
+
+    // A direct writer at the origin wins every claim, and its object shows at the latest after a second.
+    let write_directly = |key| {
+        bucket.lock().put(key, vec![3], None);
+        bucket.lock().written.clear();
+    };
+    write_directly("claimed");
+    assert_eq!(host.save("claimed", "x", b"1").unwrap_err().errno, Errno::EEXIST);
+    write_directly("read");
+    host.idle(1);
+    assert_eq!(host.load("read").unwrap(), [3]);
+}
+
+#[test]
+fn a_thread_that_has_missed_a_name_asks_the_origin_for_the_next_one() {
+    let (bucket, [mut host, _]) = site(true);
+    (0..20).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
+    assert_eq!(host.size("absent").unwrap_err().errno, Errno::ENOENT);
+    bucket.lock().put("direct", vec![3], None);
+    bucket.lock().written.clear();
+    assert_eq!(host.size("direct").unwrap(), 1);
+}
+
+#[test]
+fn the_files_of_a_directory_that_was_just_listed_need_no_origin_unless_a_host_has_changed_them() {
+    let (bucket, [host, mut other]) = site(true);
+    ["a", "b", "c", "d"].into_iter().for_each(|key| drop(bucket.lock().put(key, vec![1], None)));
+    bucket.lock().written.clear();
+    host.list("").unwrap();
+    let before = bucket.lock().origin_requests;
+    assert_eq!([host.size("a").unwrap(), host.size("b").unwrap()], [1, 1]);
+    assert_eq!(bucket.lock().origin_requests, before);
+
+    other.save("c", "w", b"22").and(other.remove("d")).unwrap();
+    assert_eq!((host.size("c").unwrap(), host.size("d").unwrap_err().errno), (2, Errno::ENOENT));
+}
+
+#[test]
+fn a_directory_outlasts_its_files_if_two_hosts_delete_them() {
+    let (bucket, [mut host, mut other]) = site(true);
+    ["d/a", "d/b"].into_iter().for_each(|key| drop(bucket.lock().put(key, vec![1], None)));
+    let name = host.name("d/a").unwrap().0;
+    other.remove("d/b").unwrap();
+    host.send(|files, request| files.unlink(name, request)).unwrap();
+    assert!(bucket.lock().objects.keys().eq(["d/"]));
+}
