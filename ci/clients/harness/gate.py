@@ -33,6 +33,8 @@ class Gate(http.server.ThreadingHTTPServer):
     delay = 0
     # Whether a copy or completion that waits gets status 200 at once, as at S3.
     begins_early = False
+    # The status with which CopyObject fails, as it does with 400 above 5 GiB.
+    copy_status = None
 
     def __init__(self, url):
         super().__init__(("127.0.0.1", 0), Passage)
@@ -92,8 +94,9 @@ class Passage(http.server.BaseHTTPRequestHandler):
         while is_change and fault != "cut" and not gate.is_open.wait(0.05):
             # The node has given up, so its request must not take effect any time later.
             fault = "cut" if select.select([self.connection], [], [], 0)[0] else fault
-        if fault in REFUSALS:
-            status, code = REFUSALS[fault]
+        is_refused_copy = gate.copy_status and "x-amz-copy-source" in self.headers and not is_upload
+        if fault in REFUSALS or is_refused_copy:
+            status, code = (gate.copy_status, "InvalidRequest") if is_refused_copy else REFUSALS[fault]
             text = f"<Error><Code>{code}</Code><Message>the gate says {code}</Message></Error>".encode()
             return self.answer(status, [("content-length", len(text))], text)
         self.close_connection = has_begun or fault is not None or len(body) < length

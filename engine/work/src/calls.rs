@@ -19,6 +19,19 @@ pub struct CopyCall {
     pub as_name: ObjectName,
     /// Whether an existing object under the copy's name stays as it is.
     pub if_absent: bool,
+    /// Who may make the copy.
+    pub way: CopyWay,
+}
+
+/// Who may make a copy between two keys of one origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyWay {
+    /// The cluster, which skips a copy that it knows to exist.
+    Bytes,
+    /// Also the origin.
+    Any,
+    /// The same, and the caller has the object's size from a listing. So the result may be 0.
+    Listed,
 }
 
 /// A request to transform one object.

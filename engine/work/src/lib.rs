@@ -20,7 +20,7 @@ mod state;
 mod write_back;
 
 pub use backend::{Backend, no_remote_bucket, not_configured, unsupported};
-pub use calls::{CopyCall, CountCall, NameFilter, TransformCall};
+pub use calls::{CopyCall, CopyWay, CountCall, NameFilter, TransformCall};
 pub use cleanup::{Cleanup, ColdObject, UploadTest};
 pub use etl::EtlHost;
 pub use files::{Files, PromoteCall};

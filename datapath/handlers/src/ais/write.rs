@@ -6,14 +6,14 @@ use weir_ais::{AisError, Cname, DeleteAction, PostAction, PutHeaders, custom_pat
 use weir_conn::Conn;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::fields::NEED_HEADER;
+use weir_shard::http::fields::{AT_ORIGIN_HEADER, NEED_HEADER};
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place, There};
 use weir_shard::object::remote_write::{self, RemoteWrite};
-use weir_shard::object::source::{Source, must_be_latest};
-use weir_shard::object::{copies, put};
+use weir_shard::object::source::{self, Source, must_be_latest};
+use weir_shard::object::{copies, origin_copy, put};
 use weir_shard::peers::{Wanted, have_copied};
-use weir_shard::{Failure, Op, Side};
+use weir_shard::{Failure, Op, Shard, Side};
 use weir_store::{Attrs, Change, CommitId, CustomChange, Expected, Record, StoreError, Terms};
 use weir_types::{Access, Bucket, Checksum, ObjectName, reserved};
 
@@ -117,10 +117,28 @@ impl Ais<'_, '_> {
         to: &Bucket,
         name: &ObjectName,
     ) -> Result<Handled, Refusal> {
-        match self.locate(to, name, Access::PUT).await? {
+        let (shard, located) = (self.request.shard, self.locate(to, name, Access::PUT).await?);
+        let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
+        match located {
             Located::Here(to) => {
-                let (_, record) = self.copy_to(from, &to).await?;
+                let mut record = None;
+                if origin_copy::offer(shard, from, &to.bucket, name).await.is_some() {
+                    record = origin_copy::copy(shard, from, &to).await.map_err(named)?;
+                }
+                if record.is_none() {
+                    record = self.copy_to(from, &to).await?.1;
+                }
                 self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
+            }
+            // That node would have the origin make the copy, which lacks this metadata.
+            Located::There(there) if there.bucket.is_remote() && is_patched(shard, from).await => {
+                source::check(shard, from, &there.bucket).await.map_err(named)?;
+                let (object, fields) =
+                    ((&from.bucket, &from.name), [(NEED_HEADER, copies::ALWAYS.to_owned())]);
+                have_copied(shard, &self.grant, &there, object, (&there.bucket, name), &fields)
+                    .await
+                    .map_err(named)?;
+                self.answer(conn, Op::Copy, Answer::new(200)).await
             }
             Located::There(there) => self.relay_copy(conn, body, there).await,
         }
@@ -146,10 +164,23 @@ impl Ais<'_, '_> {
             .unwrap_or_default();
         let is_rename = need.starts_with(copies::RENAME);
         let to = if is_rename { to.for_rename() } else { to };
+        let offer = self.request.head.header(AT_ORIGIN_HEADER).filter(|_| !need.is_empty());
+        // Only the source's owner sends `need`. Unless it makes an offer, it has just checked its copy.
+        let is_unchecked = need.is_empty() || offer.is_some();
         let mut record = None;
-        if !copies::is_needless(shard, &to, need).await {
-            // Only the source's owner sends `need`, and it has just checked its copy.
-            let latest = latest || need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
+        if is_unchecked && let Some(from) = origin_copy::source_there(shard, &self.grant, there, asked.name) {
+            if !is_rename && !self.request.is_of_mount() {
+                record = origin_copy::copy(shard, &from, &to).await.map_err(named)?;
+            } else if let Some(answer) =
+                Box::pin(self.copy_file_at_origin((&from, offer.unwrap_or_default()), &to))
+                    .await
+                    .map_err(named)?
+            {
+                return self.answer(conn, Op::Copy, answer).await;
+            }
+        }
+        if record.is_none() && !copies::is_needless(shard, &to, need).await {
+            let latest = latest || is_unchecked && must_be_latest(&there.bucket, &to.bucket);
             let pin = self.request.head.header(weir_ais::mount::PIN_HEADER).filter(|_| !need.is_empty());
             let wanted = Wanted { latest, pin, ..Wanted::default() };
             let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
@@ -369,6 +400,12 @@ impl Ais<'_, '_> {
 /// The metadata of a new object, for its origin.
 pub(super) fn origin_headers(attrs: &Attrs) -> weir_origin::ObjectHeaders {
     remote_write::headers(&attrs.custom, &attrs.content, attrs.custom.tags().to_owned(), None)
+}
+
+/// Whether a cached object has custom metadata that its origin lacks.
+async fn is_patched(shard: &Shard, place: &Place) -> bool {
+    let cached = weir_shard::object::opened::head(shard, place).await;
+    cached.is_ok_and(|cached| cached.custom.get(reserved::PATCHED).is_some())
 }
 
 fn reserved_key(key: &str) -> AisError {

@@ -82,7 +82,7 @@ impl S3<'_, '_> {
             Some((kind, _)) => op.body.wanting(kind)?,
             None => op.body,
         };
-        let to_origin = upload.part(op.part).map(|part| part.with_md5(plan.md5));
+        let to_origin = upload.part(op.part).map(|part| part.with_sums(&plan));
         let kept = match keeps_part(place, &upload, plan.length).await? {
             true => {
                 Some(self.keep_part((conn, body), place, (&upload, op.part), &plan, to_origin.clone()).await)
@@ -136,7 +136,9 @@ impl S3<'_, '_> {
         plan: &BodyPlan,
         to_origin: Option<PartOf>,
     ) -> Result<(String, Option<StoredChecksum>), Refusal> {
-        let (shard, kinds) = (self.request.shard, part_kinds(place, plan.kinds()));
+        // The origin gives a part its ETag.
+        let kinds = if to_origin.is_some() { plan.kinds() } else { part_kinds(place, plan.kinds()) };
+        let shard = self.request.shard;
         let (writer, outgoing) = match &to_origin {
             Some(part) => {
                 Box::pin(remote_write::receive_part(shard, conn, body, place, &kinds, part)).await?

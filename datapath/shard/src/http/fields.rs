@@ -66,6 +66,8 @@ pub const RECORD_HEADER: &str = "weir-record";
 pub(crate) const FILE_HEADER: &str = "weir-file";
 /// In a request for a copy: the condition under which the receiver may skip the copy.
 pub const NEED_HEADER: &str = "weir-copy";
+/// In a request for a rename's copy: its origin should make it. The value is that of [`offer`](crate::object::origin_copy::offer).
+pub const AT_ORIGIN_HEADER: &str = "weir-at-origin";
 /// In a relayed S3 request: the client used the HTTP proxy, so the bucket stands for a web server.
 pub const PROXIED_HEADER: &str = "weir-proxied";
 /// In a relayed request: the URL with which the client addressed the object.

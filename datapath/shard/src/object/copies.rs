@@ -3,18 +3,22 @@
 
 use std::rc::Rc;
 
+use weir_ais::mount;
 use weir_auth::Grant;
 use weir_cache::resolve::Resolved;
 use weir_origin::{ChangeConditions, OriginError};
 use weir_store::{Attrs, Condition, Record, StoreError, Terms};
-use weir_types::{Access, Checksum, ChecksumKind, CustomMeta, ObjectName, reserved};
-use weir_work::CopyCall;
+use weir_types::{Access, Checksum, ChecksumKind, ObjectName, reserved};
+use weir_work::{CopyCall, CopyWay};
 
 use crate::fail::Failure;
+use crate::http::answer::Answer;
 use crate::http::fields::NEED_HEADER;
+use crate::object::copy_attrs::attrs_of_copy;
+pub use crate::object::copy_attrs::{former_etags, note_same_bytes};
 use crate::object::place::{Place, PlaceError, There};
 use crate::object::source::Source;
-use crate::object::{cold, lookup, opened, put, remote_write};
+use crate::object::{cold, latest, lookup, opened, origin_copy, put, remote_write};
 use crate::peers::{have_copied, pin};
 use crate::shard::Shard;
 use crate::task::Task;
@@ -25,8 +29,6 @@ const IF_ABSENT: &str = "absent";
 pub const ALWAYS: &str = "always";
 /// The same for the copy of a rename: see [`Place::for_rename`]. A size and checksums may follow, which skip it.
 pub const RENAME: &str = "rename";
-/// The most former ETags that an object keeps.
-const FORMER_ETAGS_MAX: usize = 4;
 
 /// Copies an object of this node. The result is its size in bytes, or `None` if there is no such object.
 pub fn task(call: CopyCall) -> Task<Option<u64>> {
@@ -34,17 +36,39 @@ pub fn task(call: CopyCall) -> Task<Option<u64>> {
 }
 
 async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure> {
-    let CopyCall { from, name, to, as_name, if_absent } = call;
+    let CopyCall { from, name, to, as_name, if_absent, way } = call;
     let needed = Access::GET | Access::PUT;
     let grant = Grant::of_job("job", [(from.clone(), needed), (to.clone(), needed)]);
     let forbidden = |_| Failure::Place(PlaceError::Masked);
     let place = shard.place(from, name, grant.require(Access::GET, from).map_err(forbidden)?).await?;
+    let destination = async || {
+        Ok::<_, Failure>(shard.place(to, as_name, grant.require(Access::PUT, to).map_err(forbidden)?).await)
+    };
+    if *way != CopyWay::Bytes && origin_copy::offer(shard, &place, to, as_name).await.is_some() {
+        let copied = async {
+            let size = if *way == CopyWay::Listed { 0 } else { latest::record(shard, &place).await?.size };
+            Ok::<_, Failure>(match destination().await? {
+                Err(PlaceError::Elsewhere(there)) => Some(
+                    have_copied(shard, &grant, &there, (from, name), (to, as_name), &[])
+                        .await
+                        .map(|()| size)?,
+                ),
+                to => origin_copy::copy(shard, &place, &to?).await?.map(|_| size),
+            })
+        };
+        match Box::pin(copied).await {
+            // The other way tells whether the object is gone.
+            Ok(None) => {}
+            Err(failure) if failure.is_not_found() => {}
+            done => return done,
+        }
+    }
     let source = match Source::here(shard, &place, to).await {
         Err(failure) if failure.is_not_found() => return Ok(None),
         opened => opened?,
     };
     let size = source.record().size;
-    match shard.place(to, as_name, grant.require(Access::PUT, to).map_err(forbidden)?).await {
+    match destination().await? {
         Ok(to) => {
             let need = need(source.record(), *if_absent);
             if !is_needless(shard, &to, &need).await {
@@ -106,19 +130,10 @@ pub async fn renamed(
     store(shard, source, to, attrs, if_absent).await
 }
 
-/// The ETags that an object's bytes had before its present one, the latest first.
-pub fn former_etags(record: &Record) -> impl Iterator<Item = &str> {
-    let lists = [reserved::FIRST_ETAG, reserved::FORMER_ETAGS].map(|key| record.custom.get(key));
-    lists.into_iter().flatten().flat_map(|etags| etags.split(','))
-}
-
-/// Notes in the metadata of a new object that it has the bytes of `old`, so that a mount's readers can go on with it.
-pub fn note_same_bytes(old: &Record, custom: &mut CustomMeta) {
-    let etag = old.etag_text();
-    let others = former_etags(old).filter(|other| *other != etag);
-    let etags = Vec::from_iter([&*etag].into_iter().chain(others).take(FORMER_ETAGS_MAX));
-    // If the metadata has no room, those readers get `ESTALE`.
-    let _ = custom.set(reserved::FORMER_ETAGS, etags.join(","));
+/// The ETag and the size of the version that a successful answer says was copied.
+pub fn source_in(answer: &Answer) -> Option<(String, u64)> {
+    let field = |name| answer.headers.iter().find(|(other, _)| other == name).map(|(_, value)| value);
+    Some((field(mount::SOURCE_ETAG_HEADER)?.clone(), field(mount::SIZE_HEADER)?.parse().ok()?))
 }
 
 /// Deletes the source of a rename, if it is still the version that was copied.
@@ -146,21 +161,6 @@ async fn delete_remote_source(shard: &Rc<Shard>, place: &Place, etag: &str) -> R
         }
         deleted => deleted.map(drop),
     }
-}
-
-fn attrs_of_copy(record: &Record, to: &Place) -> Attrs {
-    let mut custom = record.custom.clone();
-    // These describe the object at its origin, not the copy.
-    reserved::OF_WRITE_BACK.into_iter().for_each(|key| custom.remove(key));
-    custom.remove(cold::STORAGE_CLASS);
-    weir_origin::OriginFields::default().store_in(&mut custom);
-    custom.remove(reserved::CREATOR);
-    custom.remove(reserved::CREATED);
-    custom.remove(reserved::FORMER_ETAGS);
-    if !to.is_for_rename {
-        custom.remove(reserved::LOG);
-    }
-    Attrs { custom, content: record.content.clone(), etag: record.etag.clone(), ..Attrs::default() }
 }
 
 async fn store(

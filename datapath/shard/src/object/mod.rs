@@ -10,11 +10,12 @@
 //! | the current version of a key | `remote_key`, `pending`, `lookup`, `version`, `latest`, `outage`, `checksum` |
 //! | downloads | `migration`, `fill`, `partial`, `storage`, `member_pages` |
 //! | reads | `get`, `pass`, `fetch` |
-//! | writes | `put`, `source`, `uploads`, `remote_write`, `copies`, `rename`, `promote`, `transform`, `rebalance` |
+//! | writes | `put`, `source`, `uploads`, `remote_write`, `copy_attrs`, `origin_copy`, `copies`, `rename`, `promote`, `transform`, `rebalance` |
 
 pub mod checksum;
 pub mod cold;
 pub mod copies;
+mod copy_attrs;
 pub(crate) mod counts;
 pub mod evict;
 mod feed;
@@ -32,6 +33,7 @@ pub mod member_pages;
 pub mod migration;
 pub mod moves;
 pub mod opened;
+pub mod origin_copy;
 pub mod outage;
 pub mod page_cache;
 pub mod partial;

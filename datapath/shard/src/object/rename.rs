@@ -3,15 +3,16 @@
 use std::rc::Rc;
 
 use weir_auth::Grant;
+use weir_store::Record;
 use weir_types::{Access, Bucket, ObjectName};
 use weir_work::peer::RenameStep;
 
 use crate::fail::Failure;
-use crate::http::fields::NEED_HEADER;
-use crate::object::place::{Place, PlaceError};
+use crate::http::fields::{AT_ORIGIN_HEADER, NEED_HEADER};
+use crate::object::place::{Located, Place, PlaceError};
 use crate::object::source::Source;
-use crate::object::{copies, moves};
-use crate::peers::{have_copied, pin};
+use crate::object::{copies, latest, moves, origin_copy};
+use crate::peers::{answer_to_copy, have_copied, pin};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -32,17 +33,17 @@ async fn carry_out(
     let permit = grant.require(NEEDED, bucket).map_err(|_| PlaceError::Masked)?;
     let place = shard.place(bucket, name, permit).await?;
     moves::own(shard, &place).await?;
-    let source = match Source::here(shard, &place, bucket).await {
-        Err(failure) if failure.is_not_found() => return Ok(None),
-        opened => opened?,
+    let version = match step {
+        RenameStep::Copy(to) | RenameStep::Move(to) => copy(shard, &grant, &place, to).await,
+        RenameStep::Delete { .. } => version(shard, &place).await,
     };
-    let (version, bytes) = (source.record().etag_text(), source.size());
-    match step {
-        RenameStep::Copy(to) | RenameStep::Move(to) => copy(shard, &grant, source, &place, to).await?,
-        RenameStep::Delete { size, etag } if *size == bytes && etag.iter().all(|etag| *etag == version) => {
-            drop(source)
-        }
-        RenameStep::Delete { .. } => return Ok(None),
+    let (version, bytes) = match version {
+        Err(failure) if failure.is_not_found() => return Ok(None),
+        version => version?,
+    };
+    if matches!(step, RenameStep::Delete { size, etag } if *size != bytes || etag.iter().any(|etag| *etag != version))
+    {
+        return Ok(None);
     }
     if let RenameStep::Move(to) = step {
         shard.shared.moved_keys.record(place.digest(), to.as_str());
@@ -53,29 +54,79 @@ async fn carry_out(
     Ok(Some(bytes))
 }
 
-/// Copies the source, unless the new key has its content already.
+fn version_of(record: &Record) -> (String, u64) {
+    (record.etag_text(), record.size)
+}
+
+/// The ETag and the size of the current object. A remote one is not downloaded for that.
+async fn version(shard: &Rc<Shard>, place: &Place) -> Result<(String, u64), Failure> {
+    if !place.bucket.is_remote() {
+        return Ok(version_of(Source::here(shard, place, &place.bucket).await?.record()));
+    }
+    place.raise(weir_cache::Want::Latest);
+    Ok(version_of(&*latest::record(shard, place).await?))
+}
+
+/// Copies the source, unless the new key has its content already. Returns the source's [`version`].
 async fn copy(
     shard: &Rc<Shard>,
     grant: &Grant,
-    source: Source<'_>,
     from: &Place,
     key: &ObjectName,
-) -> Result<(), Failure> {
+) -> Result<(String, u64), Failure> {
     let (bucket, name) = (&from.bucket, &from.name);
-    let need = format!("{} {}", copies::RENAME, copies::need(source.record(), false));
     let permit = grant.require(Access::PUT, bucket).map_err(|_| PlaceError::Masked)?;
-    match shard.place(bucket, key, permit).await {
-        Ok(to) if copies::is_needless(shard, &to, &need).await => Ok(()),
-        Ok(to) => {
+    let to = match shard.place(bucket, key, permit).await {
+        Err(PlaceError::Elsewhere(owner)) => Located::There(owner),
+        to => Located::Here(to?.for_rename()),
+    };
+    if let Some(version) = Box::pin(copy_at_origin(shard, grant, from, (&to, key))).await? {
+        return Ok(version);
+    }
+    let source = Source::here(shard, from, bucket).await?;
+    let (version, need) =
+        (version_of(source.record()), format!("{} {}", copies::RENAME, copies::need(source.record(), false)));
+    let copied = match to {
+        Located::Here(to) if copies::is_needless(shard, &to, &need).await => Ok(()),
+        Located::Here(to) => {
             let here = from.as_there().ok_or(weir_store::StoreError::NotOwner)?;
-            copies::renamed(shard, source, &here, name, &to.for_rename(), false).await.map(drop)
+            copies::renamed(shard, source, &here, name, &to, false).await.map(drop)
         }
-        Err(PlaceError::Elsewhere(owner)) => {
+        Located::There(owner) => {
             // That owner requests the object from this node.
             let fields = [(NEED_HEADER, need), pin(source.record())];
             drop(source);
             have_copied(shard, grant, &owner, (bucket, name), (bucket, key), &fields).await
         }
-        Err(error) => Err(error.into()),
-    }
+    };
+    // The source was there, so the job must not take it for missing.
+    let retry = |failure: Failure| {
+        if failure.is_not_found() {
+            Failure::Overloaded("the copy's owner does not find the object")
+        } else {
+            failure
+        }
+    };
+    copied.map(|()| version).map_err(retry)
+}
+
+/// `None` if the bytes must be copied.
+async fn copy_at_origin(
+    shard: &Rc<Shard>,
+    grant: &Grant,
+    from: &Place,
+    (to, key): (&Located, &ObjectName),
+) -> Result<Option<(String, u64)>, Failure> {
+    let Some(etags) = origin_copy::offer(shard, from, &from.bucket, key).await else { return Ok(None) };
+    Ok(match to {
+        Located::Here(to) => origin_copy::rename(shard, (from, &etags), to, false)
+            .await?
+            .map(|renamed| version_of(&renamed.source)),
+        Located::There(owner) => {
+            let fields = [(NEED_HEADER, copies::RENAME.to_owned()), (AT_ORIGIN_HEADER, etags)];
+            copies::source_in(
+                &answer_to_copy(shard, grant, owner, (&from.bucket, &from.name), key, &fields).await?,
+            )
+        }
+    })
 }

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use weir_auth::{Grant, Permit};
-use weir_cache::resolve::Resolved;
 use weir_conn::full;
 use weir_disks::{RingFile, uring::RingBuf};
 use weir_origin::{OriginObject, RemoteBucket};
@@ -53,7 +52,9 @@ pub async fn at_origin(
     (bucket, key, version): (&BucketName, &ObjectName, Option<&str>),
 ) -> Result<Option<RemoteBucket>, Failure> {
     let place = match located {
-        Located::Here(place) if version.is_none() && is_pending(shard, &place).await? => return Ok(None),
+        Located::Here(place) if version.is_none() && lookup::is_pending(shard, &place).await? => {
+            return Ok(None);
+        }
         Located::Here(place) => place,
         Located::There(there) => {
             // Only the owner judges tags, and knows the key's pending changes.
@@ -69,12 +70,6 @@ pub async fn at_origin(
     };
     let remote = || RemoteBucket { version: version.map(Into::into), ..cold::remote_bucket(&place) };
     Ok(cold::may_fetch(&place).then(remote))
-}
-
-/// Whether the key has a change that its origin lacks.
-pub(crate) async fn is_pending(shard: &Shard, place: &Place) -> Result<bool, Failure> {
-    Ok(place.writes_back()
-        && matches!(lookup::state(shard, place).await?, Resolved::Pending(..) | Resolved::Deleted))
 }
 
 /// The tags of a source at its origin. Many roles may not read tags, so the request is sent only if there are any.

@@ -15,7 +15,7 @@ use weir_cluster::{ClusterView, Node, SortOrder, SortPlan, hrw};
 use weir_dsort::{BlockReader, Planned, Sample, stem};
 use weir_types::limits::{SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
 use weir_types::{Bucket, Error, ObjectName};
-use weir_work::{CopyCall, MakeCall, Missing};
+use weir_work::{CopyCall, CopyWay, MakeCall, Missing};
 
 use super::attempts::Failing;
 use super::files::Counted;
@@ -195,7 +195,8 @@ async fn make_for_owner(
 ) -> Result<(), Error> {
     let (from, to) = (work.order.work.clone(), work.order.to.clone());
     make_once(work, plan, shard, (&from, &staged)).await?;
-    let call = CopyCall { from, name: staged, to, as_name: name.clone(), if_absent: false };
+    let call =
+        CopyCall { from, name: staged, to, as_name: name.clone(), if_absent: false, way: CopyWay::Bytes };
     let copied = work.core.backend.copy_object(&call).await?;
     copied.map(drop).ok_or_else(|| Error::busy("the shard is moving to another target"))
 }

@@ -136,13 +136,14 @@ impl Work<'_> {
         }
         // An origin answers more slowly than a disk.
         let has_origin = self.order.from.is_remote() || self.order.to.is_remote();
-        pace.slots(if has_origin { 2 * JOB_OBJECTS_OF_DISK } else { JOB_OBJECTS_OF_DISK })
+        pace.slots(if has_origin { 4 * JOB_OBJECTS_OF_DISK } else { JOB_OBJECTS_OF_DISK })
     }
 
     /// Copies an object, and counts it or notes its gap.
     async fn copy(&self, asked: Asked) {
         let (name, progress) = (asked.name.as_str(), self.share.progress);
         match (self.copied(&asked).await, &self.transform) {
+            (Some(Outcome::Done(0)), None) => progress.count(asked.size.unwrap_or(0)),
             (Some(Outcome::Done(size) | Outcome::Found { size, .. }), _) => progress.count(size),
             (Some(Outcome::Needless) | None, _) => {}
             (Some(Outcome::Missing), _) => self.missing(&asked.name).await,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use weir_agreement::{PeerAnswer, PeerCall};
-use weir_cluster::JobId;
+use weir_cluster::{JobId, Selection};
 use weir_store::{ListQuery, Record, Terms};
 use weir_types::limits::JOB_STEPS_ELSEWHERE_MAX;
 use weir_types::{Bucket, Class, Error, ObjectName, Reason};
 use weir_work::peer::{Listed, Outcome, Retry, Step, What};
-use weir_work::{CopyCall, KeyState, RemoteQuery};
+use weir_work::{CopyCall, CopyWay, KeyState, RemoteQuery};
 
 use super::origin_names::{is_same, looked_up};
 use super::transform::Transform;
@@ -156,6 +156,12 @@ async fn copy(
         to: order.to.clone(),
         as_name: as_name.clone(),
         if_absent: order.is_rename(),
+        way: match order.selection {
+            // A repeated sync must not write unchanged objects again.
+            _ if order.is_rename() || order.is_latest() => CopyWay::Bytes,
+            Selection::Prefix(_) => CopyWay::Listed,
+            _ => CopyWay::Any,
+        },
     };
     match Transform::of(core, job) {
         Some(transform) => transform.object(call).await,

@@ -50,7 +50,7 @@ impl S3<'_, '_> {
             early: early.clone(),
             ..CopyCall::of(source)
         };
-        let copied = self.begin_through(place, &attrs, &op.conditions)?.copy_at_origin(call).await;
+        let copied = self.begin_through(place, &attrs, &op.conditions)?.copy_at_origin(call, None).await;
         Ok(copied.map_err(|failure| refusal_under(&op.conditions, failure))?.map(|(record, version)| {
             of_copy(place, &record, Facts::of(&record).checksums.first(), version.as_deref())
         }))

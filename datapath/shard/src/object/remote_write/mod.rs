@@ -39,6 +39,7 @@ use back::Back;
 pub use many::delete_many;
 pub use parts::part_at_origin;
 pub use pass::{Passing, is_passed, must_be_passed};
+pub(crate) use send::copy::{SMALL_BYTES_MAX, pin_of};
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
 use through::Through;

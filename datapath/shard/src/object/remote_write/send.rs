@@ -1,7 +1,7 @@
 //! Sends bodies to an origin: from the work file while it grows, or from a complete object. So a request can be
 //! repeated at any time.
 
-mod copy;
+pub(super) mod copy;
 pub(super) mod once;
 
 use std::convert::Infallible;
@@ -20,6 +20,7 @@ use weir_origin::{
     BodyDigest, BodySink, ChangeConditions, ObjectHeaders, OriginError, OriginPart, OriginsHandle, PutCall,
     RemoteBucket, Traffic, Turn, Written,
 };
+use weir_s3::body::{BodyPlan, Declared};
 use weir_store::{Chunk, Etag, Flight, FlightError, FlightHead, Lead, Prepared, Record, Writer};
 use weir_types::md5::{LANES, Md5};
 use weir_types::meter::{self, Cause};
@@ -51,17 +52,36 @@ pub struct PartOf {
     pub(super) md5: Option<[u8; 16]>,
     /// The kind of flexible checksum that the origin demands of each part.
     pub(super) checksum: Option<ChecksumKind>,
+    /// That checksum, if the client sends it. Without a value, it follows the body.
+    pub(super) declared: Option<Checksum>,
 }
 
 impl PartOf {
     pub(super) fn of(origin: &AtOrigin, number: u32) -> Self {
-        Self { upload: origin.id.clone(), number, md5: None, checksum: origin.kept_checksum() }
+        Self {
+            upload: origin.id.clone(),
+            number,
+            md5: None,
+            checksum: origin.kept_checksum(),
+            declared: None,
+        }
     }
 
-    /// Notes the MD5 that the client states. The caller must compare it with the body before the part is finished.
+    /// Notes the checksums that the client states. The caller must compare them with the body before the part is finished.
     #[must_use]
-    pub fn with_md5(self, md5: Option<[u8; 16]>) -> Self {
-        Self { md5, ..self }
+    pub fn with_sums(self, plan: &BodyPlan) -> Self {
+        let declared = match &plan.checksum {
+            Some(Declared::Header(expected)) => expected.decode().map(|sum| (sum.kind, sum.value)),
+            Some(Declared::Trailer(kind)) => Some((*kind, Vec::new())),
+            None => None,
+        };
+        let declared = declared.map(|(kind, value)| Checksum { kind: kind.kind(), value });
+        Self { md5: plan.md5, declared: declared.filter(|sum| Some(sum.kind) == self.checksum), ..self }
+    }
+
+    /// Whether the origin checks the part without an MD5.
+    pub fn is_checked(&self) -> bool {
+        self.declared.is_some()
     }
 }
 
@@ -156,7 +176,7 @@ pub(super) async fn send(
             to.put(source, 0, call, true).await
         }
         Target::Part { size, of } => {
-            let part = Some((of.upload, of.number));
+            let (part, checksum) = (Some((of.upload, of.number)), checksum.or(of.declared));
             to.put(source, 0, PutCall { bytes: size, md5, checksum, part, ..PutCall::default() }, true).await
         }
     }
@@ -208,7 +228,7 @@ impl<'s> Destination<'s> {
     }
 
     /// Sends one request whose body begins at `start`. If `held`, its last piece waits until the whole body is
-    /// known to be correct. If the call has no MD5, the request waits until its bytes have arrived and are hashed.
+    /// known to be correct. If the call has no checksum that the origin is sure to check, the request waits until its bytes have arrived and are hashed.
     async fn put(
         &self,
         source: &Source<'_>,
@@ -217,7 +237,7 @@ impl<'s> Destination<'s> {
         held: bool,
     ) -> Result<Written, Failure> {
         let range = ByteRange { start, len: call.bytes };
-        if call.md5.get().is_none() {
+        if call.md5.get().is_none() && call.part.as_ref().and(call.checksum.as_ref()).is_none() {
             let md5 = source.md5(self.disk, self.origins, range).await?;
             call.md5.get_or_init(|| md5);
         }

@@ -259,7 +259,7 @@ pub async fn complete_here(
     Ok(record)
 }
 
-/// Receives a part. A large one whose checksums are known is sent to the origin while it arrives.
+/// Receives a part. A large one with a checksum of its client is sent to the origin while it arrives.
 pub async fn receive_part(
     shard: &Rc<Shard>,
     conn: &mut Conn,
@@ -269,9 +269,11 @@ pub async fn receive_part(
     part: &PartOf,
 ) -> Result<(Writer<RingDisk>, Option<Outgoing>), Failure> {
     let early = streamed(body)
-        .filter(|_| part.md5.is_some() && part.checksum.is_none())
+        .filter(|_| part.is_checked() || part.md5.is_some() && part.checksum.is_none())
         .map(|size| Target::Part { size, of: part.clone() });
-    receive(shard, conn, body, place, &super::kinds(place, kinds.iter().copied()), early, part.md5).await
+    let kinds =
+        put::kinds(place, kinds.iter().copied().chain((!part.is_checked()).then_some(ChecksumKind::Md5)));
+    receive(shard, conn, body, place, &kinds, early, part.md5).await
 }
 
 /// Sends a verified part, or its unsent rest, to the origin. Returns the ETag that the origin gave.

@@ -5,7 +5,7 @@ use weir_conn::{Conn, full};
 use weir_disks::committer::now_ns;
 use weir_origin::{BodyDigest, OriginsHandle, PutCall};
 use weir_s3::S3Code;
-use weir_s3::body::{BodyPlan, Declared};
+use weir_s3::body::BodyPlan;
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_s3::uploads::PartView;
 use weir_store::{Etag, Expected};
@@ -32,15 +32,13 @@ struct PassingPart<'p> {
 }
 
 impl<'p> PassingPart<'p> {
-    /// `stated` is the flexible checksum, if the client has sent it before the body.
     async fn begin(
         (shard, place): (&'p Shard, &'p Place),
         part: &'p PartOf,
         bytes: u64,
-        stated: Option<StoredChecksum>,
     ) -> Result<Self, Failure> {
-        let (origins, value) =
-            (cold::origins(shard, place)?, stated.map(|sum| sum.value).unwrap_or_default());
+        let origins = cold::origins(shard, place)?;
+        let value = part.declared.as_ref().map(|sum| sum.value.clone()).unwrap_or_default();
         let call = PutCall {
             bytes,
             md5: BodyDigest::new(part.md5.map(Into::into).unwrap_or_default()),
@@ -75,11 +73,7 @@ impl PartOf {
         plan: &BodyPlan,
     ) -> Result<weir_s3::Result<PartView>, Failure> {
         let Some(bytes) = plan.length else { return Ok(Err(S3Code::MissingContentLength.into())) };
-        let stated = match &plan.checksum {
-            Some(Declared::Header(expected)) => expected.decode(),
-            Some(Declared::Trailer(_)) | None => None,
-        };
-        let mut passage = PassingPart::begin((shard, place), self, bytes, stated).await?;
+        let mut passage = PassingPart::begin((shard, place), self, bytes).await?;
         let (mut sums, mut buf) =
             (Sums::of(plan.kinds()), full(conn.handle.buffers().heap(limits::IO_BUFFER_BYTES)));
         while !body.at_end() {
@@ -107,7 +101,7 @@ impl PartOf {
         (source, range): (Source<'_>, ByteRange),
         kind: Option<FlexibleKind>,
     ) -> Result<PartView, Failure> {
-        let mut passage = PassingPart::begin((shard, place), self, range.len, None).await?;
+        let mut passage = PassingPart::begin((shard, place), self, range.len).await?;
         let mut sums = Sums::of(kind.map(FlexibleKind::kind));
         let add = async |piece: Bytes| {
             sums.update(&piece);
