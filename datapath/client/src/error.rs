@@ -37,6 +37,12 @@ pub enum Error {
     /// The body of the request cannot be read.
     #[error("the source cannot be read: {0}")]
     Source(Arc<io::Error>),
+    /// The body of the response cannot be written.
+    #[error("the destination cannot be written: {0}")]
+    Output(Arc<io::Error>),
+    /// The bytes have changed between this program and the node.
+    #[error("{what}: {kind} is {got}, expected {expected}")]
+    Checksum { what: String, kind: &'static str, got: String, expected: String },
     /// The version that was being read is gone.
     #[error("{0} was replaced or deleted while it was being read")]
     Changed(String),

@@ -86,6 +86,11 @@ impl Owners<'_> {
         owner.clone().filter(|node| self.client.may_reach(node))
     }
 
+    /// The number of targets.
+    pub(crate) fn count(&self) -> usize {
+        self.map.targets.len()
+    }
+
     /// The target with this ID, unless it is down.
     pub fn target(&self, id: &str) -> Option<Node> {
         self.map.target(id).filter(|node| self.client.may_reach(node))

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::path::{self, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use weir_client::bulk::Changes;
+use weir_client::bulk::{Changes, PartWriter};
 use weir_client::reader::{self, Failure, Version, parse};
 use weir_client::{Error, Method, Options, Profile, Sources, Uri, api};
 
@@ -119,7 +120,8 @@ impl Client {
     #[pyo3(signature = (uri, *, exclusive = false))]
     fn upload(&self, py: Python<'_>, uri: String, exclusive: bool) -> PyResult<Upload> {
         let upload = self.about(py, &uri, |client, uri| client.create_upload(&uri.bucket, &uri.name))?;
-        Ok(Upload { client: Self(self.0.clone()), uri, upload, parts: 0, is_exclusive: exclusive })
+        let writer = PartWriter::new(&self.0, &upload).into();
+        Ok(Upload { client: Self(self.0.clone()), uri, writer, is_exclusive: exclusive })
     }
 
     fn append(&self, py: Python<'_>, uri: String) -> PyResult<Append> {
@@ -245,29 +247,36 @@ impl From<reader::Info> for Info {
 pub(crate) struct Upload {
     client: Client,
     uri: String,
-    upload: api::Upload,
-    parts: u32,
+    /// Only its `&mut` methods use it. The lock makes it `Sync`.
+    writer: Mutex<PartWriter>,
     is_exclusive: bool,
+}
+
+impl Upload {
+    fn with_writer(
+        &mut self,
+        py: Python<'_>,
+        work: impl FnOnce(&mut PartWriter, &weir_client::Client) -> weir_client::Result<()> + Send,
+    ) -> PyResult<()> {
+        let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner);
+        self.client.about(py, &self.uri, |client, _| work(writer, client))
+    }
 }
 
 #[pymethods]
 impl Upload {
     fn write(&mut self, py: Python<'_>, part: &Bound<'_, PyAny>) -> PyResult<()> {
-        // A part that fails leaves a gap, so the upload cannot complete without it.
-        self.parts += 1;
         let part = Lent::of(part)?;
-        self.client
-            .about(py, &self.uri, |client, _| self.upload.through(client).put_part(self.parts, part.bytes()))
+        self.with_writer(py, |writer, client| writer.write(client, part.bytes()))
     }
 
-    fn complete(&self, py: Python<'_>) -> PyResult<()> {
-        self.client.about(py, &self.uri, |client, _| {
-            self.upload.through(client).complete(self.parts, self.is_exclusive)
-        })
+    fn complete(&mut self, py: Python<'_>) -> PyResult<()> {
+        let is_exclusive = self.is_exclusive;
+        self.with_writer(py, |writer, client| writer.complete(client, is_exclusive))
     }
 
-    fn abort(&self, py: Python<'_>) -> PyResult<()> {
-        self.client.about(py, &self.uri, |client, _| self.upload.through(client).abort())
+    fn abort(&mut self, py: Python<'_>) -> PyResult<()> {
+        self.with_writer(py, PartWriter::abort)
     }
 }
 

@@ -77,6 +77,8 @@ impl From<weir_client::Error> for ToolError {
             Error::Protocol { what, expected, got } => Self::Protocol { what, expected, got },
             Error::File { path, error } => Self::File { path, error: owned(error) },
             Error::Source(error) => Self::Source(owned(error)),
+            Error::Output(error) => Self::Output(owned(error)),
+            Error::Checksum { what, kind, got, expected } => Self::Checksum { what, kind, got, expected },
             Error::Config(_) | Error::Changed(_) | Error::Cancelled => Self::Usage(error.to_string()),
         }
     }

@@ -1,5 +1,5 @@
 //! Lists the samples of a dataset into an index. It holds the names of all shards, but only one page of objects and the
-//! members of a few shards at a time.
+//! members of one round of shards at a time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
@@ -15,6 +15,10 @@ use crate::{Client, Error, Uri};
 
 /// Named objects that are looked up in one round.
 const LOOKUPS_MAX: usize = 1024;
+/// Shards that are listed at a time in a large cluster.
+const SHARD_THREADS_MAX: usize = 128;
+/// Shards of each thread in one round. The threads wait for each other at its end.
+const SHARDS_PER_THREAD: usize = 4;
 
 /// The definition of a dataset.
 pub struct Dataset {
@@ -48,8 +52,14 @@ impl Dataset {
             lister.add_uris(uris.by_ref().take(LOOKUPS_MAX).collect::<Result<_, _>>()?)?;
         }
         let (shards, mut listed) = (std::mem::take(&mut lister.shards), 0);
-        for some in shards.chunks(THREADS_MAX) {
-            lister.add_shards(some)?;
+        // The owner downloads a cold shard to list it, so each target needs several at a time.
+        let targets = shards
+            .first()
+            .and_then(|(shard, _)| client.owners(&shard.bucket).ok())
+            .map_or(1, |owners| owners.count());
+        let threads = (THREADS_MAX * targets).clamp(THREADS_MAX, SHARD_THREADS_MAX);
+        for some in shards.chunks(SHARDS_PER_THREAD * threads) {
+            lister.add_shards(some, threads)?;
             listed += some.len();
             progress(listed, shards.len())
                 .then_some(())
@@ -215,9 +225,10 @@ impl<W: Write> Lister<'_, W> {
         self.warnings.entry(what).or_insert((0, case)).0 += 1;
     }
 
-    fn add_shards(&mut self, shards: &[(Uri, Version)]) -> Result<(), Failure> {
+    fn add_shards(&mut self, shards: &[(Uri, Version)], threads: usize) -> Result<(), Failure> {
         let client = self.client;
-        let listed = client.map_in_parallel(shards, |(shard, version)| list_shard(client, shard, *version));
+        let listed =
+            client.map_on_threads(threads, shards, |(shard, version)| list_shard(client, shard, *version));
         for ((shard, _), listed) in shards.iter().zip(listed) {
             let uri = Item::from(shard.clone()).to_string();
             let (Version(version), grouped) = listed.map_err(Failure::of(&uri))?;

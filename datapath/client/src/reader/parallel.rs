@@ -46,13 +46,23 @@ impl Client {
         tasks: &[T],
         run: impl Fn(&T) -> Result<R> + Sync,
     ) -> Vec<Result<R>> {
+        self.map_on_threads(THREADS_MAX, tasks, run)
+    }
+
+    /// The same with another number of threads.
+    pub(super) fn map_on_threads<T: Sync, R: Send>(
+        &self,
+        threads: usize,
+        tasks: &[T],
+        run: impl Fn(&T) -> Result<R> + Sync,
+    ) -> Vec<Result<R>> {
         let mut results = Vec::from_iter(tasks.iter().map(|_| None));
-        let ended = self.in_parallel(tasks.iter().zip(&mut results), |(task, result)| {
-            match result.insert(run(task)) {
-                Err(error) if error.is_temporary() => Err(error.clone()),
-                _ => Ok(()),
-            }
-        });
+        let one = |(task, result): (&T, &mut Option<Result<R>>)| match result.insert(run(task)) {
+            Err(error) if error.is_temporary() => Err(error.clone()),
+            _ => Ok(()),
+        };
+        let width = Width::fixed(tasks.len().min(threads));
+        let ended = self.try_each(width, tasks.iter().zip(&mut results).collect(), one, |error| error);
         let unstarted = || Err(ended.clone().expect_err("only an error skips a task"));
         results.into_iter().map(|result| result.unwrap_or_else(unstarted)).collect()
     }

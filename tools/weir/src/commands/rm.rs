@@ -32,7 +32,7 @@ pub(crate) struct RmArgs {
     /// Print the object keys without deleting anything
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Number of objects to delete in parallel. By default it follows the latency, from 32 to 128
+    /// Number of parallel requests. By default 4 batches, or from 32 to 128 single objects
     #[arg(long, short, value_name = "N")]
     jobs: Option<usize>,
 }
@@ -51,7 +51,7 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     }
     let listed = objects.len();
     if args.recursive {
-        objects = delete_in_batches(context, objects)?;
+        objects = delete_in_batches(context, objects, args.jobs)?;
     }
     let (batched, missing) = (listed - objects.len(), AtomicUsize::new(0));
     let total = parallel::run(args.jobs, objects.into_iter().map(Ok), |object| {
@@ -82,11 +82,15 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
 }
 
 /// Returns the objects that must still be deleted one by one.
-fn delete_in_batches(context: &Context, objects: Vec<ObjectUri>) -> Result<Vec<ObjectUri>, ToolError> {
+fn delete_in_batches(
+    context: &Context,
+    objects: Vec<ObjectUri>,
+    jobs: Option<usize>,
+) -> Result<Vec<ObjectUri>, ToolError> {
     let (changes, left) = (Changes::of(&context.client), Mutex::new(Vec::new()));
     let batches = batches(&objects, |object| &object.bucket);
     let (bar, done) = (Mutex::new(Parts::start(context.progress, "objects")), AtomicUsize::new(0));
-    let deleted = parallel::run(BATCHES_AT_ONCE, batches.map(Ok), |batch| {
+    let deleted = parallel::run(jobs.unwrap_or(BATCHES_AT_ONCE), batches.map(Ok), |batch| {
         match changes.delete_together(
             &batch[0].bucket,
             &Vec::from_iter(batch.iter().map(|object| object.name.as_str())),
