@@ -10,13 +10,14 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "ci/clients"))
 import caches
 import cluster
+import features
 import jobs
 import pages
 import provenance
 from benchmark import Benchmark, Failure
 from runner import Runner, build_package, build_weir_perf
 
-BENCHMARKS = {each.name: each for each in [*caches.BENCHMARKS, *cluster.BENCHMARKS, *jobs.BENCHMARKS]}
+BENCHMARKS = {each.name: each for each in [*caches.BENCHMARKS, *cluster.BENCHMARKS, *jobs.BENCHMARKS, *features.BENCHMARKS]}
 
 
 def parse() -> argparse.Namespace:

@@ -11,7 +11,8 @@ from harness.node import ROOT
 
 RESULTS = "perf/results"
 # Each page, and the file that has its prose.
-PAGES = {"perf/README.md": "perf/page/README.in", "perf/LIMITS.md": "perf/page/LIMITS.in", "README.md": "README.md"}
+PAGES = {"perf/README.md": "perf/page/README.in", "perf/LIMITS.md": "perf/page/LIMITS.in",
+         "perf/FEATURES.md": "perf/page/FEATURES.in", "README.md": "README.md"}
 # The benchmarks that the project's README repeats, and its links to them.
 HEADLINES = {"caches": "[An unchanged S3 client](perf/README.md#a-cache-in-front-of-s3)", "disks": "[Scaling](perf/README.md#disks)",
              "https": "[HTTPS](perf/README.md#https)", "loaders": "[PyTorch](perf/README.md#data-loaders)"}

@@ -24,7 +24,7 @@ PIECE_BYTES = 256 << 20
 
 
 def build_package() -> pathlib.Path:
-    written = [":!perf/results", ":!perf/README.md", ":!perf/LIMITS.md", ":!README.md"]
+    written = [":!perf/results", ":!perf/README.md", ":!perf/LIMITS.md", ":!perf/FEATURES.md", ":!README.md"]
     if subprocess.run(["git", "diff", "--quiet", "HEAD", "--", *written], cwd=ROOT).returncode:
         raise Failure("the results name a commit: commit your changes first")
     subprocess.run(["cargo", "xtask", "package", "archive"], cwd=ROOT, check=True)
@@ -77,7 +77,8 @@ class Runner:
 
     def by_pytest(self, words: list[str], scratch: pathlib.Path) -> Any:
         result = scratch / "result.json"
-        variables = {"WEIR_BIN": str(self.weir), "WEIR_RESULT": str(result), "WEIR_SHORT": "1" if self.is_trial else ""}
+        variables = {"WEIR_BIN": str(self.weir), "WEIR_PERF": str(self.weir_perf), "WEIR_RESULT": str(result),
+                     "WEIR_SHORT": "1" if self.is_trial else ""}
         self.call([sys.executable, "-m", "pytest", *words, "-rs", "--tb=short", "--basetemp", scratch / "t"], variables)
         if not result.exists():
             raise Failure("pytest has skipped the benchmark")

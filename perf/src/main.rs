@@ -4,6 +4,7 @@
 mod erase;
 mod error;
 mod fairness;
+mod far;
 mod linear;
 mod moves;
 mod options;
@@ -53,6 +54,9 @@ enum Command {
     /// One of the servers that `runtimes` compares
     #[command(hide = true)]
     RuntimeServer(runtimes::ServeArgs),
+    /// The distance of the origin in the table of features
+    #[command(hide = true)]
+    Far(far::FarArgs),
 }
 
 fn main() -> ExitCode {
@@ -86,6 +90,9 @@ fn run() -> Result<Option<PathBuf>> {
     if let Command::RuntimeServer(args) = &cli.command {
         return runtimes::serve(args).map(|()| None);
     }
+    if let Command::Far(args) = cli.command {
+        return far::serve(args).map(|()| None).map_err(|error| PerfError::Refused(error.to_string()));
+    }
     rig::stop::catch_signals()?;
     let written = match &cli.command {
         Command::Linear(args) => linear::run(common, args)?,
@@ -96,7 +103,7 @@ fn run() -> Result<Option<PathBuf>> {
         Command::Scaling(args) => scaling::run(common, args)?,
         Command::Erase(args) => erase::run(common, args)?,
         Command::Clean => return rig::place::clean(&common.base).map(|()| None),
-        Command::RuntimeServer(_) => return Ok(None),
+        Command::RuntimeServer(_) | Command::Far(_) => return Ok(None),
     };
     Ok(Some(written))
 }
