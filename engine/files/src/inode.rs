@@ -94,6 +94,8 @@ pub struct Use {
     pub(crate) mtime: Mtime,
     /// When the name of a file was created.
     pub(crate) created_ns: Option<u64>,
+    /// Whether its object is the empty one with which this mount has claimed the name. That has no metadata to keep.
+    pub(crate) is_claim: bool,
 }
 
 /// Where the time of a file comes from.
@@ -179,7 +181,7 @@ impl Inode {
     pub(crate) fn pin(&mut self, object: &Stored) {
         (self.read_tag, self.etag, self.log) =
             (Some(object.version.tag), object.etag.as_str().into(), object.log);
-        self.using.created_ns = object.name_ns();
+        (self.using.created_ns, self.using.is_claim) = (object.name_ns(), false);
     }
 
     /// Takes the time in a response about its object, if that is the time of the write.

@@ -13,6 +13,7 @@
 //! | `swaps` | readers while another host swaps a directory | 1 |
 //! | `dirs` | tells a directory from its successor in a writable mount | 5 |
 //! | `pages` | fetches listings | |
+//! | `recent` | reuses an answer of the last second, if no host has written the key since | 1 |
 //! | `large_dirs` | notices changes beyond the first page of a directory | |
 //! | `dir_times` | derives the time of a directory | |
 //! | `file_times` | finds the write times that listings lack | |

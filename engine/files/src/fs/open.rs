@@ -58,6 +58,10 @@ impl FileSystem {
         tree.using(node).into_iter().for_each(|using| using.dir = dir);
         if let Some(claim) = claim {
             self.note_uploaded(&mut tree, node, &claim, 0);
+            // The `fstat` that often follows need not ask whether the file has grown.
+            if let Some(using) = tree.using(node) {
+                (using.is_claim, using.checked_ns) = (true, self.host.now_ns());
+            }
         }
         self.touch_parent(&mut tree, &path);
         Ok(self.named(&tree, node))

@@ -125,7 +125,7 @@ impl FileSystem {
             expect: if replaces { Expect::Any } else { draft.expect.clone() },
             log: is_log.then(|| base.as_ref().and_then(|base| base.log).unwrap_or_else(new_log)),
             created_ns: inode.using.created_ns.filter(|_| draft.expect != Expect::Absent),
-            keeps_metadata: !draft.is_truncated && draft.expect != Expect::Absent,
+            keeps_metadata: !draft.is_truncated && draft.expect != Expect::Absent && !inode.using.is_claim,
             opened: draft.opened,
             note_id: &|id| self.note_multipart(node, path, id),
         };

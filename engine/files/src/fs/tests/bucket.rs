@@ -342,6 +342,7 @@ impl Cluster for Link {
         let mut sent = vec![0; (upload.range.end - upload.range.start) as usize];
         self.1.read(upload.file, upload.range.start, &mut sent)?;
         self.change(|bucket| {
+            bucket.origin_requests += u64::from(upload.keeps_metadata);
             bucket.expect_unmoved(&[upload.path], upload.opened)?;
             bucket.room(upload.path, upload.offset + sent.len() as u64)?;
             bucket.meets(upload.path, &upload.expect).then_some(()).ok_or(Errno::ESTALE)?;
