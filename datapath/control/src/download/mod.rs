@@ -165,6 +165,7 @@ async fn files(downloads: &Downloads, core: &Core, job: &Job, order: &DownloadOr
         throttle: Arc::new(Throttle::new(bytes_max)),
         headers: order.headers.clone().into(),
         handled: Mutex::default(),
+        largest: Mutex::default(),
     };
     work.follow_owners(&view).await;
     tasks.set_idle(true);
@@ -185,6 +186,8 @@ struct Work<'w> {
     throttle: Arc<Throttle>,
     headers: Arc<[(String, String)]>,
     handled: Mutex<Handled>,
+    /// The size of the largest file so far. Only its response tells the size of the next one.
+    largest: Mutex<Option<u64>>,
 }
 
 impl Work<'_> {
@@ -206,10 +209,12 @@ impl Work<'_> {
 
     /// Downloads the files whose objects this target owns, several at a time.
     async fn all(&self) {
-        let width = || self.core.parts.pace.slots(JOB_OBJECTS_OF_DISK);
+        // A web server answers more slowly than a disk.
+        let width = || self.core.parts.pace.slots(2 * JOB_OBJECTS_OF_DISK);
+        let slots = |_: &_| self.largest.lock().map_or(JOB_SLOTS_OF_OBJECT_MAX, |bytes| window::slots(Some(bytes)));
         let wanted = self.own().take_while(|_| std::future::ready(self.goes_on()));
         let connections = self.order.connections as usize;
-        window::each(width, connections, wanted, |_| JOB_SLOTS_OF_OBJECT_MAX, |link| self.file(link)).await;
+        window::each(width, connections, wanted, slots, |link| self.file(link)).await;
     }
 
     /// The links whose objects this target owns and has not handled, in batches.
@@ -257,6 +262,8 @@ impl Work<'_> {
         match outcome {
             Ok(bytes) => {
                 bytes.into_iter().for_each(|bytes| self.progress.count(bytes));
+                let mut largest = self.largest.lock();
+                *largest = largest.max(bytes);
                 self.tasks.end(&task, Ok(bytes.is_some()));
             }
             Err(error) => self.give_up(&task, error.message),
