@@ -135,6 +135,8 @@ fn jobs_write_the_origins_content() {
             world.origin.put(&format!("to-{name}"), b"replaced");
         }
     }
+    // The origin copies an object that a check has evicted, so faults may be left.
+    world.origin.heal();
 
     let names = outdate_all("a");
     let archive = json!({"action": "archive", "value": {"archname": "all.tar", "objnames": names}});
