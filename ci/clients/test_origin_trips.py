@@ -101,6 +101,21 @@ def test_jobs_and_ais_clients_copy_without_the_bytes(world, bucket):
     assert len(listed) == 2 * len(NAMES)
 
 
+def test_a_copy_of_cached_bytes_keeps_the_tags(world, bucket):
+    site, _, origin = world
+    origin.create_bucket(Bucket=(other := f"{bucket}-2"))
+    site.weir("ls", f"s3://{other}")
+    for name in NAMES:
+        store_in_parts(origin, bucket, f"d/{name}", b"small")
+        site.must("GET", f"/s3/{bucket}/d/{name}")
+        site.must("PUT", f"/v1/objects/{bucket}/d/{name}?provider=aws&object_to=aws/@%23/{other}/ais/{name}")
+    site.weir("cp", "-r", f"s3://{bucket}/d/", f"s3://{other}/job/")
+    site.weir("cp", "-r", "--latest", f"s3://{bucket}/d/", f"s3://{other}/latest/")
+    for entry in (listed := origin.list_objects_v2(Bucket=other)["Contents"]):
+        expect_copy(origin, other, entry["Key"], b"small")
+    assert len(listed) == 3 * len(NAMES)
+
+
 @pytest.mark.parametrize("status, body, fetches", [(400, data.content("large", 65 * data.MIB), False), (400, BODY, True), (403, BODY, True)],
                          ids=["too large", "invalid", "denied"])
 def test_after_a_refusal_the_origin_copies_parts_or_the_node_the_bytes(world, bucket, monkeypatch, status, body, fetches):

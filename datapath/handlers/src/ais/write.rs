@@ -189,7 +189,9 @@ impl Ais<'_, '_> {
                     Box::pin(self.store_copy(source, (there, asked.name), &to)).await.map_err(named)?;
                 return self.answer(conn, Op::Copy, answer).await;
             }
-            record = copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
+            record = copies::keep(shard, source, (there, asked.name), &to, copies::is_if_absent(need))
+                .await
+                .map_err(named)?;
         }
         self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
     }
@@ -199,8 +201,8 @@ impl Ais<'_, '_> {
         let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
         let shard = self.request.shard;
         let source = Source::here(shard, from, &to.bucket).await.map_err(named)?;
-        let commit = source.record().commit;
-        Ok((commit, copies::keep(shard, source, to, false).await.map_err(named)?))
+        let (commit, here) = (source.record().commit, from.as_there().ok_or(Failure::Behind)?);
+        Ok((commit, copies::keep(shard, source, (&here, &from.name), to, false).await.map_err(named)?))
     }
 
     pub(super) async fn delete(

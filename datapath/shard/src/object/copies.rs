@@ -72,7 +72,8 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
         Ok(to) => {
             let need = need(source.record(), *if_absent);
             if !is_needless(shard, &to, &need).await {
-                keep(shard, source, &to, *if_absent).await?;
+                let here = place.as_there().ok_or(StoreError::NotOwner)?;
+                keep(shard, source, (&here, name), &to, *if_absent).await?;
             }
         }
         Err(PlaceError::Elsewhere(there)) => {
@@ -99,12 +100,16 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
 pub async fn keep(
     shard: &Rc<Shard>,
     source: Source<'_>,
+    from: (&There, &ObjectName),
     to: &Place,
     if_absent: bool,
 ) -> Result<Option<std::sync::Arc<Record>>, Failure> {
     // Lifecycle rules and syncs take the time for the age of the content, which a rename does not change.
     let modified_ns = if_absent.then_some(source.record().modified_ns);
-    let attrs = Attrs { modified_ns, ..attrs_of_copy(source.record(), to) };
+    let mut attrs = Attrs { modified_ns, ..attrs_of_copy(source.record(), to) };
+    if to.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
+        add_tags(shard, source.record(), from, &mut attrs).await?;
+    }
     store(shard, source, to, attrs, if_absent).await
 }
 
@@ -122,12 +127,23 @@ pub async fn renamed(
     if to.bucket.is_remote() {
         note_same_bytes(source.record(), &mut attrs.custom);
     }
-    if weir_origin::OriginFields::stored(&source.record().custom).has_tags() {
-        let tags = cold::tags_there(shard, from, name, None).await?;
+    add_tags(shard, source.record(), (from, name), &mut attrs).await?;
+    store(shard, source, to, attrs, if_absent).await
+}
+
+/// The cache knows only how many tags an object has at its origin.
+async fn add_tags(
+    shard: &Shard,
+    source: &Record,
+    (from, name): (&There, &ObjectName),
+    attrs: &mut Attrs,
+) -> Result<(), Failure> {
+    if weir_origin::OriginFields::stored(&source.custom).has_tags() {
+        let tags = Box::pin(cold::tags_there(shard, from, name, None)).await?;
         let text = weir_types::tags_text(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         attrs.custom.set(reserved::TAGS, text).map_err(StoreError::from)?;
     }
-    store(shard, source, to, attrs, if_absent).await
+    Ok(())
 }
 
 /// The ETag and the size of the version that a successful answer says was copied.
