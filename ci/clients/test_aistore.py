@@ -1,4 +1,4 @@
-"""The `aistore` SDK, whichever generation is installed beside this suite: 1.26.0 and 2.0.0 are both in use."""
+"""The `aistore` SDK, whichever generation is installed beside this suite: 1.26.0 and 2.3.0 are both in use."""
 
 import hashlib
 

@@ -100,7 +100,7 @@ impl Environment {
             }
             // Without the PyTorch of `ci/install.sh`, the tests of training run as far as the usual libraries go.
             Self::Newer | Self::Training | Self::Jobs => {
-                python::pytest(steps, "2.0.0", "ci/clients/requirements-2.0.txt")
+                python::pytest(steps, "2", "ci/clients/requirements-2.txt")
             }
         }
     }

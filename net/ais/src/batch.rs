@@ -322,8 +322,9 @@ impl ItemJson {
         let name = self.objname.unwrap_or_default();
         let (bucket, name) = match (given(self.uname), given(self.bucket)) {
             (Some(uname), _) => {
-                let (bucket, name) = parse_uname(&uname)?;
-                (bucket, name.to_owned())
+                // The SDK names only the bucket in this way.
+                let (bucket, in_uname) = parse_uname(&uname)?;
+                (bucket, if in_uname.is_empty() { name } else { in_uname.to_owned() })
             }
             (None, Some(bucket)) => {
                 let provider = match given(self.provider) {

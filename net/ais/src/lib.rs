@@ -119,4 +119,4 @@ pub use weir_cluster::{NodeAction, NodeActionKind, Pipeline, What};
 
 /// The AIS version whose API this crate implements. The `ais` command line compares this version with its
 /// own.
-pub const AIS_VERSION: &str = "5.0.0";
+pub const AIS_VERSION: &str = "5.3.0";

@@ -131,10 +131,19 @@ pub(crate) mod number_text {
 const STANDARD_CUSTOM: [&str; 7] =
     ["source", "ETag", "LastModified", "Last-Modified", "crc32c", "md5", "version"];
 
+/// A pair with a separator in its key or value begins with a colon, and is percent-encoded.
+fn custom_pair((key, value): (&str, &str)) -> String {
+    if !key.contains([' ', ':']) && !value.contains(' ') {
+        return format!("{key}:{value}");
+    }
+    let escaped = |text: &str| text.replace('%', "%25").replace(' ', "%20");
+    format!(":{}:{}", escaped(key).replace(':', "%3A"), escaped(value))
+}
+
 fn custom_text(custom: &CustomMeta) -> String {
     let standard = STANDARD_CUSTOM.iter().filter_map(|k| custom.get(k).map(|v| (*k, v)));
     let others = custom.iter().filter(|(k, _)| !STANDARD_CUSTOM.contains(k));
-    let pairs: Vec<String> = standard.chain(others).map(|(k, v)| format!("{k}:{v}")).collect();
+    let pairs: Vec<String> = standard.chain(others).map(custom_pair).collect();
     if pairs.is_empty() { String::new() } else { format!("[{}]", pairs.join(" ")) }
 }
 
@@ -177,7 +186,8 @@ impl LsoEntry {
     /// The time of the last change: the origin's if the entry has it, and otherwise [`Self::stored`].
     pub fn modified(&self) -> Option<SystemTime> {
         let date = self.origin_identity().and_then(|(_, date)| date);
-        date.and_then(|date| httpdate::parse_http_date(date).ok()).or_else(|| self.stored())
+        date.and_then(|date| httpdate::parse_http_date(&date.replace("%20", " ")).ok())
+            .or_else(|| self.stored())
     }
 
     /// The ETag of a remote object.
@@ -190,7 +200,7 @@ impl LsoEntry {
         let (source, rest) = self.custom.strip_prefix("[source:")?.split_once(' ')?;
         Provider::parse(source)?;
         let (etag, after) = rest.strip_prefix("ETag:").and_then(|rest| rest.split_once([' ', ']'])).unzip();
-        let date = after.unwrap_or(rest).strip_prefix("LastModified:");
+        let date = after.unwrap_or(rest).trim_start_matches(':').strip_prefix("LastModified:");
         Some((etag, date.and_then(|rest| rest.split_inclusive("GMT").next())))
     }
 
@@ -299,6 +309,7 @@ mod tests {
     fn user_metadata_is_not_taken_for_the_origins() {
         for (custom, etag, has_date) in [
             ("[source:aws ETag:e LastModified:DATE a:b]", Some("e"), true),
+            ("[source:aws ETag:e :LastModified:Fri,%2021%20Nov%202025%2000:32:11%20GMT]", Some("e"), true),
             ("[source:aws LastModified:DATE note:an ETag:x]", None, true),
             ("[source:aws ETag:e SrcLastModified:DATE]", Some("e"), false),
             ("[source:aws ETag:e]", Some("e"), false),
@@ -341,7 +352,7 @@ mod tests {
     fn entries_have_what_was_asked_for() {
         let checksum = Checksum::from_hex(ChecksumKind::XxHash2, "26c7827d889f6da3").unwrap();
         let mut custom = CustomMeta::default();
-        for (k, v) in [("mine", "1"), ("ETag", "e"), ("source", "s3")] {
+        for (k, v) in [("mine", "1%"), ("ETag", "e"), ("source", "s3"), ("n:b", "5% a:b")] {
             custom.set(k, v).unwrap();
         }
         let facts = EntryFacts {
@@ -365,7 +376,7 @@ mod tests {
             atime: "21 Nov 25 00:32 UTC".into(),
             version: "3".into(),
             location: "t[t1t1t1t1]:mp[/mp1]".into(),
-            custom: "[source:s3 ETag:e mine:1]".into(),
+            custom: "[source:s3 ETag:e mine:1% :n%3Ab:5%25%20a:b]".into(),
             size: 5,
             copies: 1,
             flags: EntryFlags(64 | 8192),

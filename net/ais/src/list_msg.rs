@@ -28,11 +28,15 @@ impl LsoFlags {
     pub const NO_DIRS: Self = Self(1 << 13);
     pub const IS_S3: Self = Self(1 << 14);
     pub const INVENTORY: Self = Self(1 << 15);
+    pub const IN_ARCH_ONLY: Self = Self(1 << 16);
     /// With [`Self::CACHED`], partial objects too. AIS does not use this bit.
     pub const PARTIAL: Self = Self(1 << 32);
     /// The flags that a listing from an inventory refuses.
     pub const NOT_OF_INVENTORY: Self =
         Self(Self::MISSING.0 | Self::ARCH_DIR.0 | Self::NOT_CACHED.0 | Self::DIFF.0);
+
+    /// All of the above, and the bit 10, which only chooses among AIS's ways to the same result. AIS reserves the bit 2.
+    const KNOWN: u64 = ((1 << 17) - 1) & !(1 << 2) | Self::PARTIAL.0;
 
     /// Whether any bit of `flag` is set.
     pub fn has(self, flag: Self) -> bool {
@@ -54,7 +58,7 @@ pub struct LsoMsg {
     pub uuid: String,
     /// List only names with this prefix.
     pub prefix: String,
-    /// List only names after this one. A listing from an origin does not support it.
+    /// List only names after this one.
     pub start_after: String,
     /// The last name that the client received; empty on the first page.
     pub token: String,
@@ -113,7 +117,13 @@ impl LsoMsg {
             flags: LsoFlags(fields.number("flags")?),
             page_size: fields.number("pagesize")?,
         };
+        if let unknown @ 1.. = msg.flags.0 & !LsoFlags::KNOWN {
+            return Err(AisError::Bad(format!("list-objects: unknown flags {unknown:#x}")));
+        }
         msg.normalize_props();
+        if msg.flags.has(LsoFlags::IN_ARCH_ONLY) {
+            msg.flags.0 |= LsoFlags::ARCH_DIR.0;
+        }
         if msg.flags.has(LsoFlags::ARCH_DIR) {
             // The members of an archive are known only if the archive is in the cluster.
             msg.flags.0 |= LsoFlags::CACHED.0;
@@ -167,9 +177,6 @@ impl LsoMsg {
                 )),
                 (true, false) => Ok(()),
             };
-        }
-        if bucket.is_remote() && !self.start_after.is_empty() && !self.flags.has(LsoFlags::CACHED) {
-            return refused("list with start_after");
         }
         // `DIFF` compares cached objects with the origin, so it needs a listing that asks the origin.
         let has_origin = bucket.is_remote() && !self.flags.has(LsoFlags::CACHED);
@@ -243,6 +250,8 @@ mod tests {
         for bad in [
             json!([]),
             json!({"flags": "x"}),
+            json!({"flags": "4"}),
+            json!({"flags": "131072"}),
             json!({"pagesize": -1}),
             json!({"prefix": 5}),
             json!({"time_format": "x".repeat(65)}),
@@ -282,7 +291,8 @@ mod tests {
     fn checked() {
         let check = |v: Value, p| LsoMsg::read(&v).unwrap().check(&bucket(p)).map_err(|e| e.status());
         assert_eq!(check(json!({"start_after": "a"}), Provider::Ais), Ok(()));
-        assert_eq!(check(json!({"start_after": "a"}), Provider::Aws), Err(501));
+        assert_eq!(check(json!({"start_after": "a"}), Provider::Aws), Ok(()));
+        assert_eq!(check(json!({"flags": "98304"}), Provider::Aws), Err(400));
         assert_eq!(check(json!({"flags": "4096"}), Provider::Ais), Err(501));
         assert_eq!(check(json!({"flags": "513"}), Provider::Aws), Err(400));
     }

@@ -118,6 +118,9 @@ fn objects(
         };
     }
     let object = ObjectName::new(percent_decode(object)?.into_owned())?;
+    if query.get("versionId").is_some() {
+        return unsupported("versionId", format!("{bucket}/{object}"));
+    }
     let op = match method {
         Method::Get => Ok(get(query, &object)?),
         Method::Head => match Members::read(query, &object)? {
@@ -253,6 +256,9 @@ fn buckets(
             }
             let dont_add = query.flag("dont_add_remote_bck_md");
             AisOp::BucketHead { bucket, dont_add, presence: query.presence()?, summary }
+        }
+        Method::Post if query.get("tid").is_some() => {
+            return unsupported("tid", with_provider()?.to_string());
         }
         Method::Post => AisOp::BucketPost {
             bucket: with_provider()?,

@@ -24,6 +24,9 @@ impl SummaryMsg {
     /// Reads the value of `summary-bck`.
     pub fn read(value: &Value) -> Result<Self, AisError> {
         let fields = Fields::of(value, "summary message")?;
+        if fields.flag("per_target")? == Some(true) {
+            return Err(crate::Unsupported::new("per_target", "a summary").into());
+        }
         Ok(Self {
             uuid: fields.text("uuid")?.to_owned(),
             prefix: fields.text("prefix")?.to_owned(),

@@ -1,4 +1,4 @@
-//! Adds the members of archives to a page of a listing (AIS: flag `arch-dir`).
+//! Adds the members of archives to a page of a listing (AIS: flags `arch-dir` and `in-arch-only`).
 //!
 //! The control core lists the objects. The owner of each archive then lists its members, as many as fit on the page.
 
@@ -98,7 +98,7 @@ impl Ais<'_, '_> {
                     None => None,
                 };
                 let begun = within.take().filter(|(archive, _)| *archive == object.name).map(|(_, n)| n);
-                if begun.is_none() {
+                if begun.is_none() && !msg.flags.has(LsoFlags::IN_ARCH_ONLY) {
                     let archive = if files.is_some() { EntryFlags::ARCHIVE } else { EntryFlags::default() };
                     page.entries.push(LsoEntry { flags: object.flags | archive, ..object.clone() });
                 }

@@ -41,7 +41,7 @@ impl Ais<'_, '_> {
         let is_routed = head.header(weir_types::ROUTE_HEADER).is_some();
         let request = Rc::new(BatchRequest { latest: head.has_no_cache(), is_routed, ..request });
         note::batch(&request.items);
-        let out = Out::to_client(self.request, conn, direct::CONTENT_TYPE);
+        let out = Out::to_client(self.request, conn, &[("Content-Type", direct::CONTENT_TYPE)]);
         let (broken, counts) = (!out.is_chunked(), BatchCounts::default());
         let mut status = 200;
         let sent = self.send_frames(out, &request, mode, &counts, &mut status).await;

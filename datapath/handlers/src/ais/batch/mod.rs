@@ -29,12 +29,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use weir_ais::direct::Status;
+use weir_ais::headers::names::JOB_ID;
 use weir_ais::{
     AisError, BatchItem, BatchOut, BatchRequest, BatchResponse, BatchRoute, CONTENT_JSON, Cname, Query,
     admit_direct,
 };
 use weir_archive::Format;
-use weir_cluster::{Node, NodeId, OnDemand};
+use weir_cluster::{Demand, Node, NodeId, OnDemand};
 use weir_conn::Conn;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
@@ -164,20 +165,23 @@ impl Ais<'_, '_> {
             false => None,
         };
         note::batch(&request.items);
-        let id = random_id();
+        let first = request
+            .items
+            .first()
+            .ok_or(Failure::from(weir_store::StoreError::Bug("a batch has no items")))?;
+        let jobs = &self.request.shard.view().ledger.on_demand;
+        let job = jobs.begin(OnDemand::BATCH, &first.bucket, weir_disks::committer::now_ns());
         let boundary = random_id() + &random_id();
-        let mut out = match request.streamed {
-            true => Out::to_client(self.request, conn, format.content_type()),
-            false => Out::to_client(self.request, conn, &format!("multipart/mixed; boundary={boundary}")),
-        };
+        let (id, multipart) = (job.0.id.as_str(), format!("multipart/mixed; boundary={boundary}"));
+        let content_type = if request.streamed { format.content_type() } else { &multipart };
+        let mut out = Out::to_client(self.request, conn, &[("Content-Type", content_type), (JOB_ID, id)]);
         let chunked = out.is_chunked();
         if !request.streamed {
-            let parts =
-                before_archive(&request, known.as_deref().unwrap_or_default(), &id, &boundary, format);
+            let parts = before_archive(&request, known.as_deref().unwrap_or_default(), id, &boundary, format);
             out.write(&parts).await?;
         }
-        let sent = self.send_items(out, &request, known, format, &boundary).await;
-        let counts = &self.request.shard.view().ledger.on_demand.batches;
+        let sent = self.send_items(out, (&request, &job), known, format, &boundary).await;
+        let counts = &jobs.batches;
         sent.as_ref().map_or(&counts.failed, |()| &counts.sent).fetch_add(1, Relaxed);
         match sent {
             Ok(()) => Ok(Handled { op: Op::Get, status: 200, broken: !chunked }),
@@ -245,15 +249,13 @@ impl Ais<'_, '_> {
     async fn send_items(
         &self,
         out: Out<'_>,
-        request: &Rc<BatchRequest>,
+        (request, job): (&Rc<BatchRequest>, &Demand),
         known: Option<Known>,
         format: Format,
         boundary: &str,
     ) -> Result<(), Failure> {
         let shard = self.request.shard;
         let jobs = &shard.view().ledger.on_demand;
-        let first = request.items.first().ok_or(weir_store::StoreError::Bug("a batch has no items"))?;
-        let job = jobs.begin(OnDemand::BATCH, &first.bucket, weir_disks::committer::now_ns());
         let size_of = |number: usize| known.as_ref().and_then(|known| known.get(number)?.as_ref().ok());
         let is_readable = |number: &usize| known.is_none() || size_of(*number).is_some();
         let readable = (0..request.items.len()).filter(is_readable).collect();
@@ -320,14 +322,13 @@ fn before_archive(
 ) -> Vec<u8> {
     let found = |found: &Result<u64, Unread>| found.as_ref().copied().map_err(|unread| unread.text.clone());
     let out = request.items.iter().zip(known).map(|(item, size)| BatchOut::new(item, found(size)));
-    let uuid = format!("gbt-{id}");
-    let described = weir_ais::json(&BatchResponse { uuid: &uuid, out: out.collect() });
+    let described = weir_ais::json(&BatchResponse { uuid: id, out: out.collect() });
     let part = |name: &str, more: &str, kind: &str| {
         format!(
             "--{boundary}\r\nContent-Disposition: form-data; name=\"{name}\"{more}\r\nContent-Type: {kind}\r\n\r\n"
         )
     };
-    let file = format!("; filename=\"{uuid}\"");
+    let file = format!("; filename=\"{id}\"");
     let archive = format!("\r\n{}", part("archive", &file, format.content_type()));
     [part("metadata", "", CONTENT_JSON).as_bytes(), &described, archive.as_bytes()].concat()
 }

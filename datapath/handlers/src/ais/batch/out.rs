@@ -41,12 +41,12 @@ pub(super) struct Out<'r> {
 
 impl<'r> Out<'r> {
     /// Begins the response to a client. HTTP/1.0 has no chunks, so there the end of the connection ends the body.
-    pub(super) fn to_client(request: &Request<'r>, conn: &'r Conn, content_type: &str) -> Self {
+    pub(super) fn to_client(request: &Request<'r>, conn: &'r Conn, fields: &[(&str, &str)]) -> Self {
         let (shard, mut before, is_chunked) =
             (request.shard, Vec::with_capacity(512), request.head.minor > 0);
         let mut head = start_head(&mut before, 200, &shard.date());
         request.add_own_fields(&mut head);
-        add_field(&mut head, "Content-Type", content_type);
+        fields.iter().for_each(|(name, value)| add_field(&mut head, name, value));
         let length = if is_chunked { BodyLength::Chunked } else { BodyLength::Absent };
         head.finish(length, is_chunked && request.keep.into());
         Self { shard, conn, before, gathered: None, is_chunked, is_counted: true }
