@@ -112,7 +112,11 @@ fn mostly_slow(waits: &BTreeMap<String, Waited>) -> BTreeMap<String, Waited> {
 
 /// Adds a host's waits to a list of the `rows` longest ones.
 fn add_slowest(slowest: &mut Vec<Wait>, host: &str, waits: BTreeMap<String, Waited>, rows: usize) {
-    for (name, waited) in waits {
+    for (name, mut waited) in waits {
+        // Several nodes may share the host.
+        if let Some(at) = slowest.iter().position(|other| other.name == name && other.host == host) {
+            waited += slowest.remove(at).waited;
+        }
         let wait = Wait { name, peer_host: None, host: host.into(), waited };
         slowest.insert(slowest.partition_point(|other| other.mean_micros() >= wait.mean_micros()), wait);
         slowest.truncate(rows.min(WAITS_MAX));

@@ -21,5 +21,5 @@ pub(crate) use budget::{Budget, Rank, Sharer};
 pub(crate) use gate::Gates;
 pub use gate::{Gate, Traffic, Turn};
 pub(crate) use usual::{LATE_MIN, Usual};
-pub(crate) use waiting::{Waiter, Waiting};
+pub(crate) use waiting::{SILENCE_MAX, Waiter, Waiting};
 pub(crate) use window::{Round, Window};

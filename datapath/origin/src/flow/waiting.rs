@@ -1,7 +1,7 @@
 //! The reads that wait for one origin's response. If that origin hangs, they must leave room for the reads of others.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -10,21 +10,22 @@ use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_SILENCE_SECONDS_MAX, S
 
 use crate::OriginError;
 
-const SILENCE_MAX: Duration = Duration::from_secs(ORIGIN_SILENCE_SECONDS_MAX);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(ORIGIN_SILENCE_SECONDS_MAX);
 /// One read in this time may still ask a hanging origin, so that the node notices its recovery.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     state: Mutex<State>,
-    /// Whether the origin has responded since the last admission.
-    has_answered: AtomicBool,
+    answers: AtomicU64,
     turns: OnceLock<Semaphore>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     reads: usize,
+    /// The origin's responses at the last admission.
+    answers: u64,
     /// From this time on, the origin counts as hanging.
     hangs_from: Option<Instant>,
 }
@@ -37,7 +38,12 @@ pub(crate) struct Waiter<'w> {
 
 impl Waiting {
     pub(crate) fn note_answer(&self) {
-        self.has_answered.store(true, Ordering::Relaxed);
+        self.answers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of the origin's responses so far.
+    pub(crate) fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
     }
 
     /// Admits a read of the origin at `url`. The node has `requests_max` requests for all its origins.
@@ -47,8 +53,8 @@ impl Waiting {
         requests_max: usize,
         now: Instant,
     ) -> Result<Waiter<'_>, OriginError> {
-        let mut state = self.state.lock();
-        if self.has_answered.swap(false, Ordering::Relaxed) || state.reads == 0 {
+        let (mut state, answers) = (self.state.lock(), self.answers());
+        if std::mem::replace(&mut state.answers, answers) != answers || state.reads == 0 {
             state.hangs_from = Some(now + SILENCE_MAX);
         }
         if let Some(from) =

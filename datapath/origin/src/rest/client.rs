@@ -212,7 +212,7 @@ impl Web {
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);
-        let response = self.shared.answer(site, about, answer, sent).await?;
+        let response = self.shared.answer(site, (about, changed.is_some()), answer, sent).await?;
         let has_own_credentials = about.bucket.is_none_or(|bucket| bucket.token.is_none());
         if has_own_credentials {
             self.shared.problems.note_status(site, response.status());

@@ -11,6 +11,7 @@ use rand::Rng;
 
 use super::{About, Built, Incoming, Outgoing, Refusal, Retries, Shared, Temporary, Unanswered};
 use crate::endpoint::Site;
+use crate::flow::SILENCE_MAX;
 use crate::watch::withheld;
 use crate::{OriginError, clock};
 
@@ -80,17 +81,29 @@ impl Shared {
     }
 
     /// Waits for the head of an answer with any status. Its time limit begins when `sent` resolves. An answer that comes
-    /// earlier counts too.
+    /// earlier counts too. If a read waits and the origin answers no other request, the operator learns of it long before that limit.
     pub(crate) async fn answer(
         &self,
         site: &Site,
-        about: About<'_>,
+        (about, is_change): (About<'_>, bool),
         answer: Pin<&mut impl Future<Output = Result<Response<Incoming>, Unanswered>>>,
         sent: Pin<&mut impl Future>,
     ) -> Result<Response<Incoming>, Refusal> {
         let head_max = self.config.head_limit();
         let answer = match select(answer, sent).await {
             Either::Left((answer, _)) => Some(answer),
+            Either::Right((_, mut answer)) if !is_change && head_max > SILENCE_MAX => {
+                let answers = site.waiting.answers();
+                match clock::within(SILENCE_MAX, answer.as_mut()).await {
+                    None => {
+                        if site.waiting.answers() == answers {
+                            self.problems.note_silence(site, &format!("no response for {SILENCE_MAX:?}"));
+                        }
+                        clock::within(head_max - SILENCE_MAX, answer).await
+                    }
+                    early => early,
+                }
+            }
             Either::Right((_, answer)) => clock::within(head_max, answer).await,
         };
         let got = match answer {

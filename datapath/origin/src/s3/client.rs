@@ -173,7 +173,7 @@ impl Client {
         let is_change = !request.method().is_safe();
         let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
         let answer = pin!(self.http.send(request).map_err(|why| explained(endpoint, why)));
-        let response = self.core.shared.answer(endpoint, about, answer, pin!(sent)).await?;
+        let response = self.core.shared.answer(endpoint, (about, is_change), answer, pin!(sent)).await?;
         self.core.shared.problems.note_status(endpoint, response.status());
         let bucket = about.bucket.map(|bucket| &bucket.name);
         bucket.inspect(|bucket| endpoint.note_accepted((bucket, about.object), is_change, response.status()));

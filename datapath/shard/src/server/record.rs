@@ -64,7 +64,7 @@ pub(super) fn finish(
 fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (received, micros): (u64, u64)) {
     let (status, result) = (handled.status, request.cache_result(meter, handled.status));
     let facts = &mut meter.facts;
-    let is_refused = status >= 400 && status != 404;
+    let is_refused = status >= 400 && status != 404 && !is_monitoring(request);
     // HTTP/1.0 ends a body of unknown length by closing the connection.
     let is_cut = handled.broken && request.head.minor > 0;
     let mut outcome = Totals { micros, errors: is_cut.into(), ..Totals::default() };
@@ -135,11 +135,12 @@ fn op_of(method: Method) -> Op {
     }
 }
 
-/// Whether it is a probe, a scrape, or the poll of a trace.
+/// Whether it is a probe, a scrape, the poll of a trace, or a question that only the console asks.
 fn is_monitoring(request: &Request<'_>) -> bool {
+    const PATHS: [&str; 7] =
+        ["/metrics", "/v1/health", "/v1/caller", "/v1/rights", "/v1/entries", "/v1/usage", "/v1/jobs"];
     let path = request.head.path;
-    (path.starts_with("/metrics/") || ["/metrics", "/v1/health"].contains(&path))
-        && !request.is_virtual_hosted()
+    (path.starts_with("/metrics/") || PATHS.contains(&path)) && !request.is_virtual_hosted()
 }
 
 /// The names in the head of a request, which may have been refused before any handler read them.

@@ -143,7 +143,7 @@ pub(super) fn figures<'b>(buckets: impl Iterator<Item = (&'b String, Option<&'b 
         "hit rate",
         "from origin",
         "requests",
-        "evicted",
+        "evicted for space",
     ]);
     for (bucket, figures) in buckets {
         let cells = figures.map(|FiguresJson { cached, counts, hit_rate }| {

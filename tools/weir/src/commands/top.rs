@@ -1,6 +1,6 @@
 //! The state of the cluster in a terminal: the same as the live page in a browser.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::thread::sleep;
@@ -206,17 +206,24 @@ fn history(LiveJson { history, cache, .. }: &LiveJson, width: usize) -> String {
     out
 }
 
-/// The hosts, and how many of them do not respond.
-fn census(hosts: &[Host<'_>]) -> String {
-    let count = |is_wanted: &dyn Fn(NodeState) -> bool| {
-        let wanted = hosts.iter().filter(|host| is_wanted(host.worst().state));
-        BTreeSet::from_iter(wanted.map(|host| &host.main.host)).len()
+/// The hosts, and how many of them do not respond. A host is degraded while only some of its processes do.
+fn census(processes: &[Host<'_>]) -> String {
+    let mut hosts = BTreeMap::<_, Vec<_>>::new();
+    processes.iter().for_each(|one| hosts.entry(&one.main.host).or_default().push(one.worst().state));
+    let word = |states: &Vec<NodeState>| {
+        let absent =
+            states.iter().filter(|state| matches!(state, NodeState::Away | NodeState::Silent)).count();
+        match absent {
+            0 => "",
+            _ if absent < states.len() => "degraded",
+            _ if states.contains(&NodeState::Away) => "offline",
+            _ => "unreachable",
+        }
     };
-    let all = count(&|_| true);
-    let mut text = format!("{all} host{}", if all == 1 { "" } else { "s" });
-    for (state, word) in [(NodeState::Away, "offline"), (NodeState::Silent, "unreachable")] {
-        let some = count(&|other| other == state);
-        text.extend((some > 0).then(|| format!(", {some} {word}")));
+    let mut text = format!("{} host{}", hosts.len(), if hosts.len() == 1 { "" } else { "s" });
+    for wanted in ["offline", "unreachable", "degraded"] {
+        let some = hosts.values().filter(|states| word(states) == wanted).count();
+        text.extend((some > 0).then(|| format!(", {some} {wanted}")));
     }
     text
 }
