@@ -236,3 +236,28 @@ def test_a_slow_request_keeps_its_dialog_and_the_object_of_another_writer(log_in
     go_on()
     console.expect_notice("Kept 1 existing object.")
     assert team.must("GET", "/s3/slow-work/a").body == b"of another writer"
+
+
+def test_odd_names_and_a_missing_bucket_get_one_clear_error(log_in):
+    console = log_in("root", "folder/ais://never-made")
+    expect(console.page.get_by_role("alert")).to_have_count(1)
+    expect(console.main.get_by_role("button")).to_have_text(["Try again"])
+    console.follow("Users")
+    console.click("Add user")
+    console.submit("Add", {"Name": "..", "Bucket or folder, or * for everything": "*"})
+    expect(console.dialog).to_contain_text("choose another one")
+    console.page.keyboard.press("Escape")
+    console.click("Remove: root")
+    expect(console.dialog).to_contain_text("You are logged in as this user")
+
+
+def test_a_user_who_may_not_read_uploads_new_names_and_keeps_old_ones(log_in, team):
+    team.create("inbox")
+    team.must("PUT", "/s3/inbox/old", b"first")
+    team.add("sender", "--read", "ais://inbox")
+    team.must("PUT", "/v1/users/sender", json.dumps({"rights": [{"allow": ["write", "list"], "on": "ais://inbox"}]}).encode())
+    console = log_in("sender", "folder/ais://inbox")
+    console.click("Upload")
+    console.confirm("Upload", {"Files": [{"name": name, "mimeType": "text/plain", "buffer": b"second"} for name in ("old", "ol")]})
+    console.expect_notice("Uploaded 1 file. Kept 1 existing object.")
+    assert [team.must("GET", f"/s3/inbox/{name}").body for name in ("old", "ol")] == [b"first", b"second"]

@@ -1,6 +1,7 @@
 """The cache in listings: its marks, the actions on it, its rules and its jobs."""
 
 import json
+import signal
 import urllib.parse
 
 import pytest
@@ -194,3 +195,25 @@ def test_immutable_objects_open_while_the_origin_is_away(visit, tmp_path):
         assert len(console.download("Download")) == 10
     finally:
         node.stop()
+
+
+def test_a_hanging_origin_is_a_problem_and_its_cached_objects_are_listed(visit, tmp_path):
+    origin = Origin()
+    for name in "cached", "other":
+        origin.make("stuck", name, 10)
+    node = Node(tmp_path, origins=[origin.url])
+    try:
+        node.start()
+        assert once(node.port, "GET", "/s3/stuck/cached").status == 200
+        origin.process.send_signal(signal.SIGSTOP)
+        console = visit(f"{node.url}/#folder/s3://stuck")
+        expect(console.page.get_by_role("alert")).to_contain_text("the origin has not responded")
+        console.expect_names(["cached"])
+        console.follow("Overview")
+        expect(console.main.get_by_role("list", name="Problems")).to_contain_text(f"Origin {origin.url} is unreachable")
+        origin.process.send_signal(signal.SIGCONT)
+        expect(console.main.get_by_role("list", name="Problems").get_by_text("unreachable")).to_have_count(0)
+    finally:
+        origin.process.send_signal(signal.SIGCONT)
+        node.stop()
+        origin.stop()

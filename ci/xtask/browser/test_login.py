@@ -16,7 +16,7 @@ def stored(console):
 def test_a_key_becomes_a_session_that_survives_a_reload_and_ends_in_all_tabs(visit, team):
     console, (key, secret) = visit(team.url), team.keys["root"]
     console.submit("Log in", {"Access key ID": key, "Secret key": "wrong"}, console.main)
-    expect(console.page.get_by_role("alert")).to_contain_text("signature")
+    expect(console.page.get_by_role("alert")).to_have_text("The secret key does not match this access key ID.")
     console.check("login", "dark")
     console.log_in(key, secret)
     console.page.reload()

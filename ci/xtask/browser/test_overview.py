@@ -46,3 +46,15 @@ def test_a_signed_link_shows_a_problem_whose_remedy_works(visit, team):
     console.check("problem", "narrow")
     team.weir(*problem.locator("code").inner_text().split()[1:])
     expect(problem).to_have_count(0)
+
+
+def test_a_host_is_online_while_one_of_its_nodes_is(log_in, team):
+    live = json.loads(team.must(*STATE).body)
+    live["nodes"] = [live["nodes"][0] | {"host": host, "address": f"{host}:{port}", "state": state}
+                     for port, (host, state) in enumerate([("a", "ok"), ("a", "away"), ("b", "silent"), ("c", "ok")])]
+    live["problems"] = [{"severity": "critical", "problem": "b is offline since 2027-01-05T12:00:00Z: soon", "action": "wait"}]
+    console = log_in("root", "buckets")
+    console.page.route("**/metrics/live", lambda route: route.fulfill(json=live))
+    console.follow("Overview")
+    expect(console.main.locator(".tiles")).to_contain_text("Hosts online2 of 31 not responding1 degraded")
+    expect(console.main.get_by_role("list", name="Problems")).to_contain_text(re.compile(r"since [56] Jan 2027, \d\d:\d\d: soon"))

@@ -211,7 +211,8 @@ impl Work<'_> {
     async fn all(&self) {
         // A web server answers more slowly than a disk.
         let width = || self.core.parts.pace.slots(2 * JOB_OBJECTS_OF_DISK);
-        let slots = |_: &_| self.largest.lock().map_or(JOB_SLOTS_OF_OBJECT_MAX, |bytes| window::slots(Some(bytes)));
+        let slots =
+            |_: &_| self.largest.lock().map_or(JOB_SLOTS_OF_OBJECT_MAX, |bytes| window::slots(Some(bytes)));
         let wanted = self.own().take_while(|_| std::future::ready(self.goes_on()));
         let connections = self.order.connections as usize;
         window::each(width, connections, wanted, slots, |link| self.file(link)).await;

@@ -10,17 +10,24 @@ import { escaped } from './signature.js';
 /** @typedef {{name: string, rights: Right[], keys: Key[]}} User */
 /** @typedef {{id: string, secret: string, ends?: string}} NewKey */
 
+/** @param {string} name */
+function userPath(name) {
+  // A browser would resolve it as a part of the path.
+  if (/^\.\.?$/.test(name)) throw new Error('A URL cannot have the name "." or "..": choose another one.');
+  return `/v1/users/${escaped(name)}`;
+}
+
 /** @returns {Promise<User[]>} */
 export const listUsers = () => ask('GET', '/v1/users');
 
 /** @param {string} name @param {Right[]} rights */
-export const addUser = (name, rights) => send('POST', `/v1/users/${escaped(name)}`, { json: { rights } });
+export const addUser = (name, rights) => send('POST', userPath(name), { json: { rights } });
 
 /** @param {string} name @param {Right[]} rights */
-export const setRights = (name, rights) => send('PUT', `/v1/users/${escaped(name)}`, { json: { rights } });
+export const setRights = (name, rights) => send('PUT', userPath(name), { json: { rights } });
 
 /** @param {string} name */
-export const removeUser = name => send('DELETE', `/v1/users/${escaped(name)}`);
+export const removeUser = name => send('DELETE', userPath(name));
 
 /** The keys that the caller has made for itself. @returns {Promise<Key[]>} */
 export const listOwnKeys = () => ask('GET', '/v1/keys');

@@ -21,6 +21,9 @@ import { ask, send } from './request.js';
  * @property {boolean} [pending]
  */
 
+/** How long a view waits for an origin. The node would wait for minutes. */
+const ORIGIN_MS_MAX = 8000;
+
 /** @param {Entry} entry */
 export const isFolder = entry => entry.size === undefined;
 
@@ -43,6 +46,19 @@ export const rightsOn = ({ bucket, name }) => ask('GET', '/v1/rights', { query: 
  */
 export const listEntries = ({ bucket, name }, options) =>
   ask('GET', '/v1/entries', { query: { bucket, prefix: name, ...options } });
+
+/**
+ * Gives up on a question that needs an origin, if that hangs.
+ * @template Answer
+ * @param {Promise<Answer>} answer
+ * @returns {Promise<Answer>}
+ */
+export const ofOrigin = answer =>
+  new Promise((resolve, reject) => {
+    const late = new Error(`the origin has not responded for ${ORIGIN_MS_MAX / 1000} s`);
+    const timer = setTimeout(reject, ORIGIN_MS_MAX, late);
+    answer.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
 
 /** @param {Place} place @param {boolean} origin Whether to ask the origin too. @returns {Promise<Usage>} */
 export const usageOf = ({ bucket, name }, origin) =>

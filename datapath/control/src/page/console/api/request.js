@@ -140,6 +140,7 @@ async function fetchOnce(method, url, options) {
     ? fetchWithProgress(method, url, options)
     : fetch(url, { method, headers, body, signal, keepalive, cache: 'no-store' });
   return sent.then(received).catch(() => {
+    if (signal?.reason?.name === 'TimeoutError') throw new Error('the node does not respond');
     signal?.throwIfAborted();
     return Response.error();
   });

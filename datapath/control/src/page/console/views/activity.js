@@ -96,12 +96,18 @@ const nameAndThrottling = row => [
   row.throttled > 0 && [' ', badge(`${count(row.throttled)} throttled`, 'warn')],
 ];
 
+/** A narrow screen has no room for these two columns. @param {Row} row */
+const nameAndOutcome = row => [
+  nameAndThrottling(row),
+  h('small', { class: 'narrow' }, `hit rate ${hits(row)} · ${plural(row.errors, 'error')}`),
+];
+
 /** @param {string} title @param {Row[]} rows @param {number} seconds */
 const loadTable = (title, rows, seconds) =>
   table(
     rows,
     [
-      { title, kind: 'main', cell: nameAndThrottling },
+      { title, kind: 'main', cell: nameAndOutcome },
       { title: 'Requests', kind: 'number', cell: row => rate(row.requests / seconds) },
       { title: 'Read', kind: 'number', cell: row => speed(row.sent_bytes / seconds) },
       { title: 'Written', kind: 'number extra', cell: row => speed(row.received_bytes / seconds) },
@@ -113,12 +119,15 @@ const loadTable = (title, rows, seconds) =>
     'No requests',
   );
 
+/** @param {Wait} wait */
+const subjectOf = ({ name, peer_host: host }) => (host ? `${name} on ${host}` : name);
+
 /** @param {Record<string, Wait[]>} kinds */
 const waitTable = kinds =>
   table(
     Object.entries(kinds).flatMap(([kind, waits]) => waits.slice(0, NAMED_MAX).map(wait => ({ kind, ...wait }))),
     [
-      { title: 'Waiting for', kind: 'main', cell: wait => [wait.kind, ' ', nameText(wait.peer_host ?? wait.name)] },
+      { title: 'Waiting for', kind: 'main', cell: wait => [wait.kind, ' ', nameText(subjectOf(wait))] },
       { title: 'Host', cell: wait => wait.host },
       { title: 'Requests', kind: 'number extra', cell: wait => count(wait.requests) },
       { title: 'Mean wait', kind: 'number', cell: wait => mean(wait.micros, wait.requests) },
@@ -135,7 +144,7 @@ const totalsTable = (title, rows) =>
       { title: 'Requests', kind: 'number extra', cell: row => count(row.requests) },
       { title: 'Read', kind: 'number', cell: row => size(row.sent_bytes) },
       { title: 'Written', kind: 'number extra', cell: row => size(row.received_bytes) },
-      { title: 'From origin', kind: 'number extra', cell: row => size(row.origin_bytes) },
+      { title: 'From origin, without prefetch', kind: 'number extra', cell: row => size(row.origin_bytes) },
       { title: 'Saved requests', kind: 'number extra', cell: row => count(row.hits) },
       { title: 'Saved bytes', kind: 'number', cell: row => size(row.hit_bytes) },
     ],

@@ -124,14 +124,14 @@ function ruleBadges(cache) {
 }
 
 async function createBucket() {
-  const name = input({ required: true, maxlength: 64, pattern: '[A-Za-z0-9_.\\-]+' });
+  const name = input({ required: true, maxlength: 64, pattern: '(?!\\.)[A-Za-z0-9_.\\-]+' });
   const bucket = () => `ais://${name.value}`;
   const created = await prompt({
     title: 'Create a bucket',
     body: field(
       'Name',
       name,
-      'Letters, digits, dots, dashes and underscores. This creates a local bucket, without an origin.',
+      'Letters, digits, dashes, underscores, and dots except at the beginning. This creates a local bucket, without an origin.',
     ),
     verb: 'Create',
     submit: () => actOnBucket('POST', bucket(), 'create-bck'),

@@ -46,11 +46,11 @@ function groups(items, keyOf) {
 export const hostsOf = nodes =>
   [...groups(nodes, node => node.host)]
     .sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
-    .map(([name, own]) => ({
-      name,
-      processes: [...groups(own, node => node.address).values()],
-      isAbsent: ['away', 'silent'].includes(worstState(own)),
-    }));
+    .map(([name, own]) => {
+      const processes = [...groups(own, node => node.address).values()];
+      const absent = processes.filter(roles => ['away', 'silent'].includes(worstState(roles))).length;
+      return { name, processes, absent, isAbsent: absent === processes.length };
+    });
 
 /** @param {Node[]} nodes @param {Disk[]} disks */
 export function hostCards(nodes, disks) {

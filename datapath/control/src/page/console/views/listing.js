@@ -2,8 +2,9 @@
 //
 // The node filters, by the beginning of the names. So the filter also finds a name among millions.
 
-import { isFolder, isPinned, listEntries } from '../api/catalog.js';
+import { isFolder, isPinned, listEntries, ofOrigin } from '../api/catalog.js';
 import { folderOf } from '../api/place.js';
+import { Refusal } from '../api/request.js';
 import { mediumOf } from '../preview/preview.js';
 import { isShard } from '../preview/samples.js';
 import { h, replace } from '../ui/dom.js';
@@ -49,6 +50,8 @@ export class Listing {
   /** The browser's history keeps the filter and the page, for a reload and for the way back. */
   #filter = { text: history.state?.text ?? '', cached: history.state?.cached ?? false };
   #pager = new Pager(history.state?.cursors ?? [], (after, cursors) => this.#load(after, cursors));
+  #onlyCached = checkbox(this.#filter.cached);
+  #problem = h('div');
   #rows = h('div');
   #chosen = h('div', { class: 'actions' });
   /** Ends the work for the page that is shown or awaited. */
@@ -68,29 +71,38 @@ export class Listing {
     this.rights = rights;
     this.signal = signal;
     this.hooks = hooks;
-    const onlyCached = checkbox(this.#filter.cached);
-    onlyCached.onchange = () => this.#narrow({ cached: onlyCached.checked }, 0);
+    this.#onlyCached.onchange = () => this.#narrow({ cached: this.#onlyCached.checked }, 0);
     const filter = search('Filter by prefix', text => this.#narrow({ text }, TYPING_MS), this.#filter.text);
     const toolbar = h(
       'div',
       { class: 'toolbar' },
       filter,
-      rights.remote && option('Only cached', onlyCached),
+      rights.remote && option('Only cached', this.#onlyCached),
       this.#chosen,
     );
     this.element = h(
       'section',
       { class: 'card listing', 'aria-label': 'Objects' },
       toolbar,
+      this.#problem,
       this.#rows,
       this.#pager.element,
     );
   }
 
-  /**
-   * Shows the first page or its error. The filter stays, because the cached objects can be listed without the origin.
-   */
-  open = () => this.reload().catch(error => replace(this.#rows, failure(error)));
+  /** Shows the first page or its error. If the origin fails or is slow, it shows the cached objects below that error. */
+  async open() {
+    const asksOrigin = this.rights.remote && !this.#filter.cached;
+    try {
+      await (asksOrigin ? ofOrigin(this.reload()) : this.reload());
+    } catch (error) {
+      if (error instanceof Refusal && error.status === 404) throw error;
+      replace(this.#problem, failure(error));
+      if (!asksOrigin || (error instanceof Refusal && error.status < 500)) return;
+      this.#filter.cached = this.#onlyCached.checked = true;
+      await ofOrigin(this.#pager.show([])).catch(() => {});
+    }
+  }
 
   /** Shows the same page again, with the same selection. */
   reload = () => this.#pager.show();
@@ -100,6 +112,7 @@ export class Listing {
   /** @param {{text?: string, cached?: boolean}} change @param {number} delayMs */
   #narrow(change, delayMs) {
     Object.assign(this.#filter, change);
+    replace(this.#problem);
     clearTimeout(this.#typing);
     this.#typing = setTimeout(() => this.#pager.show([]).catch(report), delayMs);
   }

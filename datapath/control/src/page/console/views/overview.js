@@ -5,7 +5,7 @@ import { session } from '../api/session.js';
 import { Chart } from '../ui/chart.js';
 import { h, update } from '../ui/dom.js';
 import { select } from '../ui/fields.js';
-import { count, duration, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
+import { count, date, duration, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
 import { hrefOf } from '../ui/routes.js';
 import { table } from '../ui/table.js';
 import { repeat } from '../ui/tasks.js';
@@ -99,6 +99,9 @@ function health(problems) {
   return problems.length ? badge(plural(problems.length, 'warning'), 'warn') : badge('All well', 'good', 'check');
 }
 
+/** @param {string} problem */
+const inLocalTime = problem => problem.replace(/(?<=since )\d{4}-\d\d-\d\dT[\d:]{8}Z/, date);
+
 /** @param {Problem[]} problems */
 const problemList = problems =>
   problems.length > 0 &&
@@ -106,7 +109,7 @@ const problemList = problems =>
     'ul',
     { class: 'problems', 'aria-label': 'Problems' },
     problems.map(({ severity, problem, action }) =>
-      h('li', { class: severity === 'critical' ? 'bad' : 'warn' }, h('p', {}, problem), h('code', {}, action)),
+      h('li', { class: severity === 'critical' ? 'bad' : 'warn' }, h('p', {}, inLocalTime(problem)), h('code', {}, action)),
     ),
   );
 
@@ -119,14 +122,19 @@ function summary({ cache, disks, nodes, cluster, history }) {
   const fullest = Math.max(0, ...disks.map(disk => disk.used_percent));
   const hosts = hostsOf(nodes);
   const absent = hosts.filter(host => host.isAbsent).length;
-  const lacking = absent ? `, without ${plural(absent, 'host')}` : '';
+  const degraded = hosts.filter(host => host.absent && !host.isAbsent).length;
+  const lacking = absent + degraded ? `, without ${plural(sum(hosts, host => host.absent), 'node')}` : '';
+  const badges = [
+    absent > 0 && badge(`${count(absent)} not responding`, 'bad'),
+    degraded > 0 && badge(`${count(degraded)} degraded`, 'warn'),
+  ];
   const read = `of ${size(hits + misses)} read in ${duration(history.hit_bytes.length * history.step_seconds)}`;
   const online = absent ? `${count(hosts.length - absent)} of ${count(hosts.length)}` : count(hosts.length);
   return tiles([
     ['Hit rate', hits + misses ? percent(hits / (hits + misses)) : '–', hits + misses ? read : 'no remote reads'],
     ['Cached', size(bytes), plural(objects, 'whole object') + lacking],
     ['Fullest disk', `${fullest} %`, `of ${plural(disks.length, 'disk')}${lacking}`],
-    ['Hosts online', online, absent ? badge(`${count(absent)} not responding`, 'bad') : plural(cluster.buckets, 'bucket')],
+    ['Hosts online', online, absent + degraded ? badges : plural(cluster.buckets, 'bucket')],
   ]);
 }
 
@@ -167,7 +175,7 @@ const cacheTable = rows =>
       { title: 'Cached', kind: 'number', cell: row => size(row.cached_bytes) },
       { title: 'Read', kind: 'number extra', cell: row => size(row.hit_bytes + row.missed_bytes) },
       { title: 'From origin', kind: 'number extra', cell: row => size(row.origin_bytes) },
-      { title: 'Evicted', kind: 'number extra', cell: row => size(row.evicted_bytes) },
+      { title: 'Evicted for space', kind: 'number extra', cell: row => size(row.evicted_bytes) },
     ],
     '',
   );

@@ -1,5 +1,6 @@
 // Uploads files, one after the other. An upload goes on while the user opens other views.
 
+import { listEntries } from '../api/catalog.js';
 import { folderOf } from '../api/place.js';
 import { Refusal, unlessAbsent } from '../api/request.js';
 import { prompt } from '../ui/dialog.js';
@@ -60,12 +61,18 @@ async function uploadAll(objects, prefix, files, replaces) {
   notify(`${isCancelled ? 'Cancelled. ' : ''}Uploaded ${plural(stored, 'file')}.${others}`);
 }
 
-/** @param {Objects} objects @param {string} name */
-async function exists(objects, name) {
-  try {
-    return Boolean(await objects.head(name, true).catch(unlessAbsent));
-  } catch (error) {
-    if (!(error instanceof Refusal && error.status === 403)) throw error;
-    throw new Error('you may not see whether this object exists: choose to replace objects, or another prefix');
-  }
+/** A handler for `catch` that runs `other` if the permission is missing. @param {() => Promise<boolean>} other */
+const ifDenied = other => (/** @type {unknown} */ error) =>
+  error instanceof Refusal && error.status === 403 ? other() : Promise.reject(error);
+
+/** Some origins ignore the precondition of an upload. @param {Objects} objects @param {string} name */
+function exists(objects, name) {
+  const isListed = async () =>
+    (await listEntries({ bucket: objects.bucket, name }, { limit: 1, recursive: true })).entries[0]?.name === name;
+  const unknown = new Error('you may not see whether this object exists: choose to replace objects, or another prefix');
+  return objects
+    .head(name, true)
+    .catch(unlessAbsent)
+    .then(Boolean, ifDenied(isListed))
+    .catch(ifDenied(() => Promise.reject(unknown)));
 }

@@ -2,7 +2,7 @@
 //
 // The origin's total comes from one page of its listing. The console counts a larger prefix only if the user asks.
 
-import { countAtOrigin, usageOf } from '../api/catalog.js';
+import { countAtOrigin, ofOrigin, usageOf } from '../api/catalog.js';
 import { h, update } from '../ui/dom.js';
 import { count, duration, messageOf, percent, plural, size } from '../ui/format.js';
 import { pause } from '../ui/tasks.js';
@@ -25,9 +25,7 @@ const FRESH_SECONDS = 5;
 async function* counts(place, asksOrigin, signal) {
   const since = performance.now();
   // The cluster knows its part while the origin is away.
-  let usage = await usageOf(place, asksOrigin).catch(error =>
-    asksOrigin ? usageOf(place, false) : Promise.reject(error),
-  );
+  let usage = (asksOrigin && (await ofOrigin(usageOf(place, true)).catch(() => null))) || (await usageOf(place, false));
   const { origin } = usage;
   for (let [waitedMs, pauseMs] = [0, POLL_MS]; ; pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX)) {
     const { cluster, age_seconds: ageSeconds } = usage;

@@ -15,7 +15,8 @@ import { RightsEditor, rightsList } from './rights.js';
 /** The filter finds the others. */
 const CARDS_MAX = 50;
 
-export async function usersView() {
+/** @param {import('../ui/routes.js').Visit} visit */
+export async function usersView({ caller }) {
   let users = await listUsers();
   const [list, filter] = [h('div'), search('Filter by name or key', () => draw())];
   const refresh = async () => {
@@ -29,7 +30,7 @@ export async function usersView() {
     );
     update(
       list,
-      found.slice(0, CARDS_MAX).map(user => userCard(user, refresh)),
+      found.slice(0, CARDS_MAX).map(user => userCard(user, user.name === caller.name, refresh)),
       !found.length && empty(text ? 'No user has this name or key.' : 'The cluster has no users.'),
       found.length > CARDS_MAX && h('p', { class: 'note' }, `The first ${CARDS_MAX} of ${count(found.length)}.`),
     );
@@ -41,15 +42,15 @@ export async function usersView() {
   ];
 }
 
-/** @param {User} user @param {() => Promise<void>} refresh */
-function userCard(user, refresh) {
+/** @param {User} user @param {boolean} isCaller @param {() => Promise<void>} refresh */
+function userCard(user, isCaller, refresh) {
   /** @param {string} text @param {(user: User) => Promise<unknown>} act @param {'quiet'} [kind] */
   const action = (text, act, kind) =>
     button(text, () => act(user).then(refresh), { kind, label: `${text}: ${user.name}` });
   return card(
     [icon('user'), nameText(user.name)],
     [rightsList(user.rights), keyTable(user.keys, refresh)],
-    [action('Remove', remove, 'quiet'), action('Edit permissions', edit), action('Create key', createKey)],
+    [action('Remove', () => remove(user, isCaller), 'quiet'), action('Edit permissions', edit), action('Create key', createKey)],
   );
 }
 
@@ -71,11 +72,14 @@ async function edit({ name }) {
   return prompt({ title: ['Permissions of ', nameText(name)], body: editor.element, verb: 'Save', submit });
 }
 
-/** @param {User} user */
-const remove = ({ name, keys }) =>
+/** @param {User} user @param {boolean} isCaller */
+const remove = ({ name, keys }, isCaller) =>
   prompt({
     title: ['Remove ', nameText(name), '?'],
-    body: h('p', {}, `The user's ${plural(keys.length, 'key')} and sessions are revoked at once. The objects stay.`),
+    body: [
+      isCaller && h('p', {}, h('strong', {}, 'You are logged in as this user, and will be logged out.')),
+      h('p', {}, `The user's ${plural(keys.length, 'key')} and sessions are revoked at once. The objects stay.`),
+    ],
     verb: 'Remove',
     isDangerous: true,
     submit: () => removeUser(name),
