@@ -30,7 +30,9 @@ pub(crate) fn serve(args: FarArgs) -> io::Result<()> {
     // The default backlog would drop connections of a wide client.
     nix::sys::socket::listen(&listener, nix::sys::socket::Backlog::MAXCONN)?;
     writeln!(out, "{}", listener.local_addr()?.port())?;
-    spawn(move || listener.incoming().flatten().for_each(|client| drop(spawn(move || connect(client, args)))));
+    spawn(move || {
+        listener.incoming().flatten().for_each(|client| drop(spawn(move || connect(client, args))))
+    });
     io::stdin().lock().lines().try_for_each(|_| writeln!(out, "{}", EXCHANGES.swap(0, SeqCst)))
 }
 
