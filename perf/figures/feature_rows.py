@@ -271,6 +271,6 @@ THREE_HOSTS = [
     *(row for row in ONE_HOST if row.name in REPEATED),
     protected("weir put -r, two replicas", "--replicas 2", flat, 3000),
     protected("weir put, large, two replicas", "--replicas 2", large, 250),
-    Row("rebalance", photos, 3000, [create, step.for_weir(drain)], "weir cluster maintenance --stop {client}; weir cluster wait", COPY,
-        step.in_bucket, None),
+    Row("rebalance", photos, 3000, [create, step.for_weir(drain)],
+        r"weir wait $(weir cluster maintenance --stop {client} 2>&1 | grep -oP 'rebalance \K\w+')", COPY, step.in_bucket, None),
 ]

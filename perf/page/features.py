@@ -22,7 +22,8 @@ def line(row: dict[str, Any]) -> list[str]:
     (own_small, _), (own, own_trips) = row["weir"]
     (peer_small, _), (peer, peer_trips) = row["peer"]
     trips = f"{own_trips:,} / {peer_trips:,}" if own_trips or peer_trips else ""
-    return [row["name"], f"{row['count']:,}", f"{own:.2f} / {peer:.2f}", trips, number(own_small / peer_small), number(own / peer), verdict(row)]
+    ratios = ["", ""] if row["name"].startswith("weir run") else [number(own_small / peer_small), number(own / peer)]
+    return [row["name"], f"{row['count']:,}", f"{own:.2f} / {peer:.2f}", trips, *ratios, verdict(row)]
 
 
 def features(rows: list[dict[str, Any]]) -> Figure:
