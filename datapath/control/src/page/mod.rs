@@ -23,7 +23,7 @@ mod problems;
 mod requests;
 mod watch;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -32,6 +32,7 @@ use bytes::Bytes;
 use serde_json::json;
 use weir_ais::AisOp;
 use weir_ais::live::{LiveJson, PATH};
+use weir_cluster::ClusterView;
 use weir_types::{ChecksumKind, checksum};
 
 use crate::api::Asked;
@@ -43,12 +44,13 @@ pub(crate) use live::{ask, job_rows};
 pub(crate) use watch::{Watch, current_problems, problem_figures};
 
 const JSON: &str = "application/json";
-/// The state is gathered at most this often, however many people look at it.
+/// The state is gathered at most this often, however many people look at it. A change of the cluster shows at once, because
+/// `weir cluster wait` must see the rebalance that the last command has started.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The state that was gathered last, for administrators and for others. The lock makes further requests wait for the one that gathers.
 #[derive(Default)]
-pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, [Bytes; 2])>>);
+pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Weak<ClusterView>, [Bytes; 2])>>);
 
 /// Answers a request for the console or the state. Returns `None` for all other requests, and for clients without the
 /// right, which get the answer of `/metrics`.
@@ -96,11 +98,12 @@ fn console(config: &ControlConfig, asked: &Asked<'_>) -> ControlResponse {
 
 async fn state(core: &Arc<ControlCore>, is_admin: bool) -> Bytes {
     let mut latest = core.figures.latest.0.lock().await;
-    let states = match latest.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
-        Some((_, states)) => states,
+    let view = core.view().map(|view| Arc::downgrade(&view)).unwrap_or_default();
+    let states = match latest.as_ref().filter(|(at, of, _)| at.elapsed() < FRESH && of.ptr_eq(&view)) {
+        Some((.., states)) => states,
         None => {
             let states = render(live::gather(core).await);
-            &latest.insert((Instant::now(), states)).1
+            &latest.insert((Instant::now(), view, states)).2
         }
     };
     states[usize::from(is_admin)].clone()
@@ -159,6 +162,10 @@ mod tests {
         // The second disk of this node has failed, and its backend keeps no records of requests.
         assert_eq!(state["problems"].as_array().map(Vec::len), Some(2), "{state}");
         assert!(state["problems"][0]["problem"].as_str().unwrap().contains("/mp2"), "{state}");
+        // A change of the cluster ends the cached state.
+        node.ok("POST /v1/buckets/new?provider=ais", r#"{"action": "create-bck"}"#);
+        let buckets = &node.json("GET /metrics/live\nAccept: application/json", "")["cluster"]["buckets"];
+        assert_ne!(*buckets, state["cluster"]["buckets"]);
         // Other paths below /metrics return the metrics.
         assert!(node.get("GET /metrics/", "").1.contains("# TYPE"));
     }
