@@ -40,7 +40,7 @@ pub(crate) struct MountArgs {
     #[arg(long)]
     write: bool,
     /// TTL of cached metadata: how long changes by other clients may stay invisible in a read-only mount
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = TTL, value_parser = duration)]
     ttl: Duration,
     /// Assume that objects never change, and cache their metadata for as long as it fits in memory
     #[arg(long, conflicts_with_all = ["write", "ttl"])]
@@ -49,7 +49,7 @@ pub(crate) struct MountArgs {
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
     /// Memory budget for read-ahead, listings and open files
-    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = memory)]
+    #[arg(long, value_name = "SIZE", default_value = MEMORY, value_parser = memory)]
     memory: u64,
     /// Staging directory for files until they are uploaded. It needs space for all files that are open for writing
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
@@ -88,6 +88,10 @@ impl MountArgs {
         self.file_mode.is_some() || self.allow_other && self.uid.is_some()
     }
 }
+
+/// The defaults, which the mounts of `weir run` have too.
+const TTL: &str = "60s";
+const MEMORY: &str = "1GiB";
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
     parse_duration(text).ok_or("expected a time such as 0, 30s or 1h")

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use nix::sys::prctl::{set_name, set_pdeathsig};
 use nix::sys::signal::{SigSet, Signal, kill};
@@ -13,13 +12,10 @@ use weir_types::OriginKind;
 
 use super::plan::Plan;
 use super::processes::{self, Role};
-use super::revision;
+use super::{MEMORY, TTL, duration, memory, revision};
 use crate::error::ToolError;
 use crate::uri::Uri;
 
-/// The defaults of `weir mount`.
-const TTL: Duration = Duration::from_secs(60);
-const MEMORY_BYTES: u64 = 1 << 30;
 /// The signal for the keeper's death. No launcher sends it.
 const ORPHANED: Signal = Signal::SIGPWR;
 
@@ -39,8 +35,8 @@ impl Checked {
             credentials: None,
             socket: None,
             staging: None,
-            lifetime: (!is_immutable).then_some(TTL),
-            memory_bytes: MEMORY_BYTES,
+            lifetime: (!is_immutable).then(|| duration(TTL).expect("the default is valid")),
+            memory_bytes: memory(MEMORY).expect("the default is valid"),
             owner: (getuid().as_raw(), getgid().as_raw()),
             // A mount has one mode. This one lets scripts run, and makes no copy of a private file public.
             file_mode: if source.bucket.origin_kind() == Some(OriginKind::Directory) { 0o700 } else { 0o644 },
