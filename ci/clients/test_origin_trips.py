@@ -116,8 +116,8 @@ def test_a_copy_of_cached_bytes_keeps_the_tags(world, bucket):
     assert len(listed) == 3 * len(NAMES)
 
 
-@pytest.mark.parametrize("status, body, fetches", [(400, data.content("large", 65 * data.MIB), False), (400, BODY, True), (403, BODY, True)],
-                         ids=["too large", "invalid", "denied"])
+@pytest.mark.parametrize("status, body, fetches", [(400, data.content("large", 65 * data.MIB), False), (400, BODY, True),
+                                                   (403, BODY, True)], ids=["too large", "invalid", "denied"])
 def test_after_a_refusal_the_origin_copies_parts_or_the_node_the_bytes(world, bucket, monkeypatch, status, body, fetches):
     site, gate, origin = world
     store_in_parts(origin, bucket, "old", body)
@@ -144,7 +144,8 @@ def test_a_part_with_a_checksum_reaches_the_origin_before_its_last_byte(world, b
         connection.send(body[-1:])
         return connection.getresponse()
 
-    assert send(BODY[:-1] + bytes([BODY[-1] ^ 1])).status == 400 and "Parts" not in origin.list_parts(**at | {"UploadId": upload_of(origin, bucket)})
+    assert send(BODY[:-1] + bytes([BODY[-1] ^ 1])).status == 400
+    assert "Parts" not in origin.list_parts(**at | {"UploadId": upload_of(origin, bucket)})
     part = {"PartNumber": 1, "ETag": send(BODY).getheader("ETag"), "ChecksumCRC32": crc}
     s3.complete_multipart_upload(**at, MultipartUpload={"Parts": [part]})
     assert origin.get_object(Bucket=bucket, Key="parts")["Body"].read() == s3.get_object(Bucket=bucket, Key="parts")["Body"].read() == BODY

@@ -148,8 +148,8 @@ FSSPEC = [
               step.sampled),
     by_fsspec("open and read, large", large, 250, [remote], read_in_pieces, step.printed),
     by_fsspec("open and write, large", large, 250, [], write_in_pieces, step.stored),
-    by_fsspec("pipe", flat, 300, [], lambda c, at: at.fs.pipe(dict(zip((f"{at.dst}/{name}" for name in c.names), c.contents(), strict=True))),
-              step.stored),
+    by_fsspec("pipe", flat, 300, [],
+              lambda c, at: at.fs.pipe(dict(zip((f"{at.dst}/{name}" for name in c.names), c.contents(), strict=True))), step.stored),
     by_fsspec("put", tree, 300, [], lambda c, at: at.fs.put(str(c.dir), at.dst, recursive=True), step.stored),
     by_fsspec("put, large", large, 250, [], lambda c, at: at.fs.put(str(c.dir / c.first), f"{at.dst}/"), step.stored),
     by_fsspec("get", tree, 300, [remote], lambda c, at: at.fs.get(at.src, str(c.out), recursive=True), step.saved),
@@ -231,8 +231,8 @@ LOCAL = [
     *(row for extension in ("tar", "tgz", "zip") for row in archive_rows(extension)),
     Row("weir archive", flat, 5000, [step.local, create], "weir archive -r ais://{prefix}/ ais://{new}/0.tar",
         "tar cf {out}/0.tar -C {dir} ." + SYNC, step.archived, None),
-    Row("weir dsort", flat, 5000, [packed("tar", 10), step.local, create], "weir dsort ais://{prefix}/ 'ais://{new}/{{0..9}}.tar' --by shuffle",
-        reshard, step.archived, None),
+    Row("weir dsort", flat, 5000, [packed("tar", 10), step.local, create],
+        "weir dsort ais://{prefix}/ 'ais://{new}/{{0..9}}.tar' --by shuffle", reshard, step.archived, None),
     Row("weir etl bucket", flat, 5000, [step.local, transformer], "weir etl bucket upper-case ais://{prefix} ais://{new}", transform,
         step.in_bucket, None),
     Row("weir cp, local bucket", flat, 5000, [step.local], "weir cp ais://{prefix} ais://{new}", COPY, step.in_bucket, None),
@@ -265,8 +265,8 @@ def drain(case: Case) -> None:
 
 ONE_HOST = [*S3, *COMMANDS, *OTHERS, *MOUNT, *FSSPEC, *LOADER, *LOCAL, *SHAPES]
 REPEATED = {"S3: list", "S3: GET, 32 at once", "S3: GET again, with a TTL", "S3: PUT, in turn", "S3: multipart upload", "weir put -r",
-            "weir get -r", "weir get, large", "weir cp -r", "weir rm -r", "mount: cat", "writable mount: cp -r", "writable mount: mv, large",
-            "fsspec: get", "loader: first batch", "loader: first batch of cold shards"}
+            "weir get -r", "weir get, large", "weir cp -r", "weir rm -r", "mount: cat", "writable mount: cp -r",
+            "writable mount: mv, large", "fsspec: get", "loader: first batch", "loader: first batch of cold shards"}
 THREE_HOSTS = [
     *(row for row in ONE_HOST if row.name in REPEATED),
     protected("weir put -r, two replicas", "--replicas 2", flat, 3000),

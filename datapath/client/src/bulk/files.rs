@@ -15,6 +15,8 @@ use crate::{Body, Client, Error, Method, Request, Result, Uri};
 /// The bytes that move between socket and file at a time.
 const STEP_BYTES: u64 = 256 << 10;
 
+type Opener<'o> = dyn Fn() -> io::Result<Box<dyn Read>> + 'o;
+
 /// The bytes of a transfer so far.
 struct Moved {
     bytes: u64,
@@ -89,7 +91,7 @@ impl Client {
         &self,
         uri: &Uri,
         headers: &[(&str, String)],
-        (open, size): (&dyn Fn() -> io::Result<Box<dyn Read>>, Option<u64>),
+        (open, size): (&Opener<'_>, Option<u64>),
         progress: &dyn Fn(u64),
     ) -> Result<u64> {
         let moved = RefCell::new(Moved::new(ChecksumKind::XxHash2));

@@ -50,7 +50,9 @@ const FRESH: Duration = Duration::from_secs(1);
 
 /// The state that was gathered last, for administrators and for others. The lock makes further requests wait for the one that gathers.
 #[derive(Default)]
-pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Weak<ClusterView>, [Bytes; 2])>>);
+pub(crate) struct Latest(tokio::sync::Mutex<Option<Gathered>>);
+
+type Gathered = (Instant, Weak<ClusterView>, [Bytes; 2]);
 
 /// Answers a request for the console or the state. Returns `None` for all other requests, and for clients without the
 /// right, which get the answer of `/metrics`.
