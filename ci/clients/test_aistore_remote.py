@@ -29,7 +29,9 @@ def test_remote_bucket_is_read(remote):
     listed = {e.name: e.size for e in b.list_all_objects(props="name,size,cached")}
     assert listed == {"a/1": 10, "a/2": 70_000, "b": 5 * MIB + 1, "empty": 0}
     assert names(b.list_all_objects(prefix="a/")) == ["a/1", "a/2"]
-    assert names(b.list_all_objects(start_after="a/1", page_size=2)) == ["a/2", "b", "empty"]
+    # An older SDK refuses this call itself.
+    if hasattr(ListObjectFlag, "IN_ARCH_ONLY"):
+        assert names(b.list_all_objects(start_after="a/1", page_size=2)) == ["a/2", "b", "empty"]
     assert names(b.list_all_objects(flags=[ListObjectFlag.CACHED]) or []) == []
     assert attributes(b.object("b"), "size").present is False
     origin.reset()
