@@ -3,6 +3,7 @@
 import calendar
 import collections
 import contextlib
+import hashlib
 import http.client
 import http.server
 import random
@@ -25,7 +26,7 @@ class Gate(http.server.ThreadingHTTPServer):
     """`changes` has the method and the name of each request that has changed an object. Reads always pass.
 
     While `is_open` is clear, changes wait, but parts pass. Each write gets a random one of `faults`, where None lets it pass.
-    A body that begins with `DENIED` is always refused.
+    A body that begins with `DENIED` is always refused, and so is a copy that names the ETag of `DENIED`.
     """
 
     request_queue_size = 256
@@ -87,7 +88,8 @@ class Passage(http.server.BaseHTTPRequestHandler):
         gate.met[fault] += 1
         gate.calls[self.command] += 1
         body = self.rfile.read(length // 2 if fault == "cut" else length)
-        fault = "denied" if body.startswith(DENIED) else fault
+        copies_denied = hashlib.md5(DENIED).hexdigest() in self.headers.get("x-amz-copy-source-if-match", "")
+        fault = "denied" if body.startswith(DENIED) or copies_denied else fault
         is_long = is_upload or "x-amz-copy-source" in self.headers
         if has_begun := gate.begins_early and is_change and is_long and not gate.is_open.is_set():
             self.answer(200, [("connection", "close")], b"")
