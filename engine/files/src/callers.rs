@@ -14,8 +14,6 @@ pub(crate) const HEAD_NS: u64 = SECOND_NS / 2;
 pub(crate) const PROBE_NS: u64 = SECOND_NS / 20;
 /// In a writable mount, a thread is scanning after it has looked up so many names of one page, and opened none.
 const SCAN_NAMES: u32 = 8;
-/// A thread is filling a tree after it has claimed so many absent names in a row.
-const FILL_NAMES: u32 = 8;
 /// The most threads. A full table starts again, which costs only requests.
 const THREADS_MAX: usize = 4096;
 
@@ -42,8 +40,7 @@ pub(crate) struct Caller {
     /// The digest of the directory that it has read last, unless it has opened a file since.
     pub(crate) listed: Option<u64>,
     /// The digest of the last path that it has found absent and not claimed yet, and when the cluster was asked.
-    absent: Option<(u64, u64)>,
-    claims: u32,
+    pub(crate) absent: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -106,23 +103,9 @@ impl Caller {
         std::mem::take(&mut self.step)
     }
 
-    /// Notes a lookup that has found nothing.
-    pub(crate) fn miss(&mut self, path: u64, asked_ns: u64) {
-        if self.absent.replace((path, asked_ns)).is_some_and(|(last, _)| last != path) {
-            self.claims = 0;
-        }
-    }
-
     /// Notes a `mkdir` or an exclusive open. Returns when the cluster was asked for its lookup.
     pub(crate) fn claim(&mut self, path: u64) -> Option<u64> {
-        let (_, asked_ns) = self.absent.take_if(|(last, _)| *last == path)?;
-        self.claims = self.claims.saturating_add(1);
-        Some(asked_ns)
-    }
-
-    /// Whether the lookup of this path probably precedes a further claim.
-    pub(crate) fn is_filling(&self, path: u64) -> bool {
-        self.claims >= FILL_NAMES && self.absent.is_none_or(|(last, _)| last == path)
+        self.absent.take_if(|(last, _)| *last == path).map(|(_, asked_ns)| asked_ns)
     }
 }
 

@@ -107,21 +107,7 @@ impl Listings {
 
     /// The meaning of a name for a call that began at `began_ns`. A page that was asked for since then always counts.
     pub fn find(&self, dir: &str, name: &str, began_ns: u64) -> Found {
-        self.find_within(self.lifetimes, dir, name, began_ns)
-    }
-
-    /// The same, by knowledge from this time on.
-    pub(crate) fn find_since(&self, dir: &str, name: &str, since_ns: u64) -> Found {
-        self.find_within(Lifetimes { name_ns: 0, absence_ns: 0 }, dir, name, since_ns)
-    }
-
-    fn find_within(
-        &self,
-        Lifetimes { name_ns, absence_ns }: Lifetimes,
-        dir: &str,
-        name: &str,
-        began_ns: u64,
-    ) -> Found {
+        let Lifetimes { name_ns, absence_ns } = self.lifetimes;
         let known = |entry: Option<Entry>, at_ns: u64| {
             let is_in_swap = self.replaced_ns != 0 && at_ns < self.replaced_ns + SWAP_NS;
             let absence_ns = if is_in_swap { 0 } else { absence_ns };

@@ -153,13 +153,10 @@ impl FileSystem {
         if let Some(named) = self.options.is_writable.then(|| self.look_up_scanned(&path, thread)).flatten() {
             return Ok(named);
         }
-        let (meaning, asked_ns) = match (self.host.now_ns(), self.free_since(&path, thread)) {
-            (_, Some(asked_ns)) => (Meaning::Absent, asked_ns),
-            (now_ns, None) => (self.resolve(&path)?, now_ns),
-        };
+        let (asked_ns, meaning) = (self.host.now_ns(), self.resolve(&path)?);
         let named = self.enter(&mut self.tree(), &path, &meaning);
         self.with_caller(thread, |caller| match meaning {
-            Meaning::Absent if named.node == 0 => caller.miss(digest(&path), asked_ns),
+            Meaning::Absent if named.node == 0 => caller.absent = Some((digest(&path), asked_ns)),
             Meaning::Dir(page) => caller.page = page.map(|page| (named.node, page)),
             // The last listing has stood in for the origin.
             Meaning::File(stored) if stored.etag.is_empty() && self.cluster.is_remote() => {}

@@ -4,36 +4,23 @@ use super::site;
 use crate::Errno;
 
 #[test]
-fn a_thread_that_fills_a_directory_only_claims_and_uploads_each_file() {
-    let (bucket, [mut host, mut other]) = site(true);
-    (0..9).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
-    let before = bucket.lock().origin_requests;
-    (9..29).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
-    assert_eq!(bucket.lock().origin_requests - before, 2 * 20);
-
-    other.save("file", "w", b"2").and(other.make_dir("dir")).unwrap();
-    assert!(host.load("file").unwrap() == b"2" && host.list("dir").unwrap().is_empty());
-
-    // A direct writer at the origin wins every claim, and its object shows at the latest after a second.
-    let write_directly = |key| {
-        bucket.lock().put(key, vec![3], None);
-        bucket.lock().written.clear();
-    };
-    write_directly("claimed");
-    assert_eq!(host.save("claimed", "x", b"1").unwrap_err().errno, Errno::EEXIST);
-    write_directly("read");
-    host.idle(1);
-    assert_eq!(host.load("read").unwrap(), [3]);
+fn a_new_file_costs_its_lookup_and_its_upload_and_an_exclusive_one_also_its_claim() {
+    let (bucket, [mut host, _]) = site(true);
+    // A lookup sends a listing and a HEAD together.
+    for (mode, requests) in [("w", 2 + 1), ("x", 2 + 2)] {
+        let before = bucket.lock().origin_requests;
+        (0..20).for_each(|name| host.save(&format!("{mode}{name}"), mode, b"1").unwrap());
+        assert_eq!(bucket.lock().origin_requests - before, requests * 20, "{mode}");
+    }
 }
 
 #[test]
-fn a_thread_that_has_missed_a_name_asks_the_origin_for_the_next_one() {
+fn a_thread_that_creates_many_files_sees_a_direct_write_at_once() {
     let (bucket, [mut host, _]) = site(true);
     (0..20).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
-    assert_eq!(host.size("absent").unwrap_err().errno, Errno::ENOENT);
     bucket.lock().put("direct", vec![3], None);
     bucket.lock().written.clear();
-    assert_eq!(host.size("direct").unwrap(), 1);
+    assert_eq!(host.load("direct").unwrap(), [3]);
 }
 
 #[test]
