@@ -136,6 +136,39 @@ fn a_remote_bucket_is_downloaded_by_suffix() {
     assert_eq!((counts(&job), server.counts().gets), ([1, 0, 0], 1), "{job}");
 }
 
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn files_share_a_connection_until_the_server_closes_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, (opened, connections)) = (listener.local_addr().unwrap(), std::sync::mpsc::channel());
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            opened.send(()).unwrap();
+            std::thread::spawn(move || {
+                let mut heads =
+                    BufReader::new(&stream).lines().map_while(Result::ok).filter(String::is_empty);
+                for _ in heads.by_ref().take(7) {
+                    (&stream).write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nzz").unwrap();
+                }
+                // The eighth request gets no response.
+                heads.next();
+            });
+        }
+    });
+    let (dir, origin) = (tempfile::tempdir().unwrap(), Origin::start());
+    let cluster = Cluster::start(dir.path(), 1, origin.port);
+    let template = format!("http://{address}/{{00..29}}");
+    let files = json!({"type": "range", "template": template, "limits": {"connections": 1}});
+    let job = ended(&cluster, &begin(&cluster, &[ALLOWED], files));
+    assert_eq!(counts(&job), [30, 0, 0], "{job}");
+    expect(&cluster, "29", b"zz");
+    assert!((5..10).contains(&connections.try_iter().count()));
+
+    // The idle connection serves no job that lacks the permission for its address.
+    let single = json!({"type": "single", "link": format!("http://{address}/other"), "object_name": "other"});
+    assert_eq!(counts(&ended(&cluster, &begin(&cluster, &[], single))), [0, 0, 1]);
+}
+
 /// Starts a server that answers by the path of a request, and returns its address.
 fn serve(answer: fn(&str) -> &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

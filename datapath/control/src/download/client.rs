@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::http1::handshake;
 use hyper::header::{ACCEPT_ENCODING, HOST, IF_RANGE, LOCATION, RANGE, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
@@ -26,6 +26,7 @@ use weir_threads::Place;
 use weir_trust::Trust;
 use weir_types::{Error, Upstream};
 
+use super::idle::{Idle, Sender};
 use super::pauses::Pauses;
 use super::url::{host_and_port, of_link, of_redirect};
 
@@ -74,6 +75,7 @@ pub(super) struct Client {
     runtime: Handle,
     tls: Result<TlsConnector, String>,
     pauses: Pauses,
+    idle: Idle,
     /// `None` only while the client is dropped.
     threads: Option<Runtime>,
 }
@@ -103,7 +105,13 @@ impl Client {
             true => Err("this host has no root certificates: install them, or set SSL_CERT_FILE".into()),
             false => Ok(TlsConnector::from(Arc::new(trust.client().with_no_client_auth()))),
         };
-        Ok(Self { runtime: threads.handle().clone(), tls, pauses: Pauses::default(), threads: Some(threads) })
+        Ok(Self {
+            runtime: threads.handle().clone(),
+            tls,
+            pauses: Pauses::default(),
+            idle: Idle::default(),
+            threads: Some(threads),
+        })
     }
 
     /// The runtime of the client's threads. Tasks that send requests or read their answers must run on it.
@@ -152,15 +160,25 @@ impl Client {
             request = request.header(name, value);
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(invalid)?;
-        let mut sender = self.connect(to, ask.reach).await?;
         let passing = |what: String| temporary(format!("{shown}: {what}"));
-        let answer = timeout(HEAD_MAX, sender.send_request(request)).await;
-        answer.map_err(|_| passing(format!("no response in {HEAD_MAX:?}")))?.map_err(|e| passing(reason(&e)))
+        let peer = (to.scheme().cloned(), host_and_port(to), ask.reach);
+        let exchange = async |mut sender: Sender| {
+            let answer = timeout(HEAD_MAX, sender.send_request(request.clone())).await;
+            tokio::spawn(self.idle.clone().keep(peer.clone(), sender));
+            answer.map_err(|_| passing(format!("no response in {HEAD_MAX:?}")))
+        };
+        // The server may have closed an idle connection just now.
+        if let Some(sender) = self.idle.take(&peer)
+            && let Ok(response) = exchange(sender).await?
+        {
+            return Ok(response);
+        }
+        exchange(self.connect(to, ask.reach).await?).await?.map_err(|error| passing(reason(&error)))
     }
 
     /// Connects to a host, but only at addresses that `reach` allows. The host name is resolved only once, so
     /// the owner of the name cannot swap the address after the check.
-    async fn connect(&self, to: &Uri, reach: Reach) -> Result<SendRequest<Empty<Bytes>>, Error> {
+    async fn connect(&self, to: &Uri, reach: Reach) -> Result<Sender, Error> {
         let shown = shown_link(&to.to_string());
         let passing = |what: String| temporary(format!("{shown}: {what}"));
         let lasting = |what: String| permanent(format!("{shown}: {what}"));
@@ -205,7 +223,7 @@ impl Client {
 }
 
 /// Begins HTTP on a connection. A background task drives the connection while the answer is read.
-async fn speak<T>(stream: T) -> Result<SendRequest<Empty<Bytes>>, String>
+async fn speak<T>(stream: T) -> Result<Sender, String>
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
