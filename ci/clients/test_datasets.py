@@ -209,31 +209,38 @@ def test_dsort_moves_samples_into_new_shards(ais, bucket, tmp_path):
     assert keys == sorted(keys, reverse=True)
 
 
-if hasattr(ListObjectFlag, "IN_ARCH_ONLY"):
-    def test_a_listing_has_only_members(bucket):
-        for name in "only/0.txt", "only/2.txt", "only/3.txt", "only/5.txt":
-            put(bucket, name, b"plain")
-        for name in "only/1.tar", "only/4.tar":
-            put(bucket, name, shard("w"))
-        members = sorted(f"only/{number}.tar/{member}" for number in (1, 4) for member in SAMPLES)
-        for page_size in 0, 1, 7:
-            listed = bucket.list_objects_iter(prefix="only/", flags=[ListObjectFlag.IN_ARCH_ONLY], page_size=page_size)
-            assert sorted(names(listed)) == members
+current_sdk = pytest.mark.skipif(not hasattr(ListObjectFlag, "IN_ARCH_ONLY"), reason="the SDK is older than 2.3")
 
-    @pytest.mark.parametrize("streaming", [True, False])
-    def test_a_batch_reads_a_bucket_with_a_namespace_and_names_its_job(ais, bucket, streaming):
-        cluster = client(ais)
-        other = cluster.bucket("datasets", namespace=Namespace(name="team")).create(exist_ok=True)
-        put(other, "plain", b"of the team")
-        put(bucket, "plain", b"of all")
-        batch = cluster.batch([other.object("plain"), bucket.object("plain")], streaming_get=streaming)
-        assert [body for _, body in batch.get(clear_batch=False)] == [b"of the team", b"of all"]
-        with batch.get(raw=True) as stream:
-            assert stream.read() and cluster.job(stream.headers["Ais-Xaction-Id"]).get_details().list_snapshots()
-        other.delete()
 
-    def test_a_listing_has_metadata_with_separators(bucket):
-        put(bucket, "noted", b"")
-        bucket.object("noted").get_writer().set_custom_props(custom := {"note": "5% at 12:30", "a:b": "%20", "plain": "1%"})
-        [entry] = bucket.list_all_objects(prefix="noted", props="name,custom")
-        assert entry.custom_metadata.items() >= custom.items()
+@current_sdk
+def test_a_listing_has_only_members(bucket):
+    for name in "only/0.txt", "only/2.txt", "only/3.txt", "only/5.txt":
+        put(bucket, name, b"plain")
+    for name in "only/1.tar", "only/4.tar":
+        put(bucket, name, shard("w"))
+    members = sorted(f"only/{number}.tar/{member}" for number in (1, 4) for member in SAMPLES)
+    for page_size in 0, 1, 7:
+        listed = bucket.list_objects_iter(prefix="only/", flags=[ListObjectFlag.IN_ARCH_ONLY], page_size=page_size)
+        assert sorted(names(listed)) == members
+
+
+@pytest.mark.parametrize("streaming", [True, False])
+@current_sdk
+def test_a_batch_reads_a_bucket_with_a_namespace_and_names_its_job(ais, bucket, streaming):
+    cluster = client(ais)
+    other = cluster.bucket("datasets", namespace=Namespace(name="team")).create(exist_ok=True)
+    put(other, "plain", b"of the team")
+    put(bucket, "plain", b"of all")
+    batch = cluster.batch([other.object("plain"), bucket.object("plain")], streaming_get=streaming)
+    assert [body for _, body in batch.get(clear_batch=False)] == [b"of the team", b"of all"]
+    with batch.get(raw=True) as stream:
+        assert stream.read() and cluster.job(stream.headers["Ais-Xaction-Id"]).get_details().list_snapshots()
+    other.delete()
+
+
+@current_sdk
+def test_a_listing_has_metadata_with_separators(bucket):
+    put(bucket, "noted", b"")
+    bucket.object("noted").get_writer().set_custom_props(custom := {"note": "5% at 12:30", "a:b": "%20", "plain": "1%"})
+    [entry] = bucket.list_all_objects(prefix="noted", props="name,custom")
+    assert entry.custom_metadata.items() >= custom.items()
