@@ -11,9 +11,9 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place, There};
 use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::source::{self, Source, must_be_latest};
-use weir_shard::object::{copies, origin_copy, put};
+use weir_shard::object::{copies, opened, origin_copy, put};
 use weir_shard::peers::{Wanted, have_copied};
-use weir_shard::{Failure, Op, Shard, Side};
+use weir_shard::{Failure, Op, Side};
 use weir_store::{Attrs, Change, CommitId, CustomChange, Expected, Record, StoreError, Terms};
 use weir_types::{Access, Bucket, Checksum, ObjectName, reserved};
 
@@ -131,7 +131,12 @@ impl Ais<'_, '_> {
                 self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
             }
             // That node would have the origin make the copy, which lacks this metadata.
-            Located::There(there) if there.bucket.is_remote() && is_patched(shard, from).await => {
+            Located::There(there)
+                if there.bucket.is_remote()
+                    && opened::head(shard, from)
+                        .await
+                        .is_ok_and(|cached| origin_copy::has_own_metadata(&cached)) =>
+            {
                 source::check(shard, from, &there.bucket).await.map_err(named)?;
                 let (object, fields) =
                     ((&from.bucket, &from.name), [(NEED_HEADER, copies::ALWAYS.to_owned())]);
@@ -402,12 +407,6 @@ impl Ais<'_, '_> {
 /// The metadata of a new object, for its origin.
 pub(super) fn origin_headers(attrs: &Attrs) -> weir_origin::ObjectHeaders {
     remote_write::headers(&attrs.custom, &attrs.content, attrs.custom.tags().to_owned(), None)
-}
-
-/// Whether a cached object has custom metadata that its origin lacks.
-async fn is_patched(shard: &Shard, place: &Place) -> bool {
-    let cached = weir_shard::object::opened::head(shard, place).await;
-    cached.is_ok_and(|cached| cached.custom.get(reserved::PATCHED).is_some())
 }
 
 fn reserved_key(key: &str) -> AisError {

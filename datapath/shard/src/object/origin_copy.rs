@@ -36,6 +36,11 @@ fn is_possible(view: &ClusterView, keys: [(&Bucket, &ObjectName); 2]) -> bool {
     kind.is_some() && keys.into_iter().all(fits)
 }
 
+/// Whether a cached object has metadata that a copy at its origin would lack.
+pub fn has_own_metadata(cached: &Record) -> bool {
+    [reserved::LOG, reserved::PATCHED].iter().any(|key| cached.custom.get(key).is_some())
+}
+
 /// At the source's owner: `None` if the cached bytes should be copied, because they are few or only the cache has their metadata.
 /// Otherwise the ETags that the cached object has had, with commas between them.
 pub async fn offer(shard: &Shard, from: &Place, to: &Bucket, key: &ObjectName) -> Option<String> {
@@ -43,10 +48,8 @@ pub async fn offer(shard: &Shard, from: &Place, to: &Bucket, key: &ObjectName) -
         return None;
     }
     let Ok(cached) = opened::head(shard, from).await else { return Some(String::new()) };
-    let has_own_metadata =
-        [reserved::LOG, reserved::PATCHED].iter().any(|key| cached.custom.get(key).is_some());
     let etag = cached.etag_text();
-    (cached.size > SMALL_BYTES_MAX && !has_own_metadata)
+    (cached.size > SMALL_BYTES_MAX && !has_own_metadata(&cached))
         .then(|| Vec::from_iter([&*etag].into_iter().chain(former_etags(&cached))).join(","))
 }
 
