@@ -36,19 +36,18 @@ impl PartWriter {
     pub fn write(&mut self, caller: &Client, part: &[u8]) -> Result<()> {
         self.wait(caller, IN_FLIGHT_BYTES_MAX.saturating_sub(part.len()))?;
         self.parts += 1;
-        if part.len() > IN_FLIGHT_BYTES_MAX / 2 {
-            self.failure = self.upload.through(caller).put_part(self.parts, part).err();
+        if part.len() <= IN_FLIGHT_BYTES_MAX / 2 && self.spawn(part.to_vec()).is_ok() {
+            self.in_flight_bytes += part.len();
         } else {
-            let (upload, number, bytes, tell) =
-                (self.upload.clone(), self.parts, part.to_vec(), self.tell.clone());
-            match std::thread::Builder::new()
-                .spawn(move || drop(tell.send((bytes.len(), upload.put_part(number, &bytes)))))
-            {
-                Ok(_) => self.in_flight_bytes += part.len(),
-                Err(_) => self.failure = self.upload.through(caller).put_part(number, part).err(),
-            }
+            self.failure = self.upload.through(caller).put_part(self.parts, part).err();
         }
         self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn spawn(&self, part: Vec<u8>) -> std::io::Result<()> {
+        let (upload, number, tell) = (self.upload.clone(), self.parts, self.tell.clone());
+        let send = move || drop(tell.send((part.len(), upload.put_part(number, &part))));
+        std::thread::Builder::new().spawn(send).map(drop)
     }
 
     /// Waits for all parts, and makes the object. See [`Upload::complete`].
