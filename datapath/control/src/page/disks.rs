@@ -46,7 +46,7 @@ fn state(disk: &DiskRow, host: &Host<'_>) -> Option<Problem> {
             Kind::DiskStalled,
             format!("{named} hangs: it completes no I/O"),
             format!(
-                "Check the device and dmesg on that host. The disk returns by itself. Otherwise replace it: weir mountpath disable {path} --node {node}"
+                "Check the device and dmesg on that host. The disk returns by itself. Otherwise give it up, with the objects that have no other copy: weir mountpath disable --no-resilver {path} --node {node}"
             ),
         ),
         (DiskState::Full, _) => {

@@ -64,7 +64,8 @@ pub(super) fn finish(
 fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (received, micros): (u64, u64)) {
     let (status, result) = (handled.status, request.cache_result(meter, handled.status));
     let facts = &mut meter.facts;
-    let is_refused = status >= 400 && status != 404 && !is_monitoring(request);
+    // A probe's or the console's 5xx reports a fault that has its own problem.
+    let is_refused = status >= 400 && status != 404 && !(status >= 500 && is_monitoring(request));
     // HTTP/1.0 ends a body of unknown length by closing the connection.
     let is_cut = handled.broken && request.head.minor > 0;
     let mut outcome = Totals { micros, errors: is_cut.into(), ..Totals::default() };
