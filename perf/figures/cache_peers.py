@@ -127,7 +127,7 @@ def status(port: int, method: str, target: str) -> int:
 
 
 def weir(cache: Cache, running: contextlib.ExitStack, origin: str, buckets: list[str]) -> None:
-    """The other caches revalidate nothing either."""
+    """It marks these buckets immutable, because the other caches revalidate nothing either."""
     (config := cache.home / "weir.toml").write_text(WEIR.format(home=cache.home, port=cache.port, key=KEY, secret=SECRET, origin=origin))
     cache.pid = cache.group.run(running, cache.home / "log", binary(), "serve", "--config", config)
     wait_for(lambda: status(cache.port, "GET", "/v1/health?prr=true") in (200, 401, 403), seconds=30)
@@ -185,7 +185,8 @@ def rclone(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str
 
 
 STARTS: dict[str, Callable[[Cache, contextlib.ExitStack, str, list[str]], None]] = {
-    "Weir": weir, "nginx": nginx, "Traffic Server": traffic_server, "AIStore": aistore, "rclone": rclone}
+    "Weir": weir, "Weir, default": lambda cache, running, origin, _: weir(cache, running, origin, []),
+    "nginx": nginx, "Traffic Server": traffic_server, "AIStore": aistore, "rclone": rclone}
 
 
 def start(name: str, running: contextlib.ExitStack, home: pathlib.Path, origin: str, buckets: list[str]) -> Cache:

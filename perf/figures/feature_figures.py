@@ -13,15 +13,15 @@ from feature_rows import ONE_HOST, THREE_HOSTS
 from feature_site import Row, Site, measure
 from harness.figures import save_result, scale
 
-# A row has up to three runs, until this many seconds have passed. Its figure is their median.
-REPEAT_SECONDS = scale(2, trial=0)
+# If a run ends within this many seconds, the figure is the median of three.
+REPEAT_SECONDS = scale(1, trial=0)
 
 
 def median(site: Site, row: Row, count: int, is_weir: bool) -> tuple[float, int]:
     began, runs = time.monotonic(), [measure(site, row, count, is_weir)]
-    while len(runs) < 3 and time.monotonic() < began + REPEAT_SECONDS:
-        runs.append(measure(site, row, count, is_weir))
-    return sorted(runs)[(len(runs) - 1) // 2]
+    if time.monotonic() < began + REPEAT_SECONDS:
+        runs += [measure(site, row, count, is_weir) for _ in range(2)]
+    return sorted(runs)[len(runs) // 2]
 
 
 def test_features(tmp_path: pathlib.Path) -> None:

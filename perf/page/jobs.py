@@ -3,7 +3,7 @@
 from statistics import median
 from typing import Any
 
-from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table, winner
+from benchmark import Benchmark, Figure, at_most, number, spread, table, winner
 
 # The values of all rounds, by case.
 Cases = dict[str, list[float]]
@@ -35,11 +35,8 @@ def loaders(epochs: dict[str, dict[str, list[dict[str, float]]]]) -> Figure:
     peers = {name: cost for name, cost in client.items() if "Weir" not in name and name != "local files"}
     lines = [[name, spread(costs("raw", name, "client")), winner(cost, peers) if "Weir" in name else "", rate("raw", name),
               rate("decoded", name)] for name, cost in client.items()]
-    share = median(ratios(costs("raw", "Weir, objects", "client"), costs("raw", "s3torchconnector", "client")))
     return Figure(table(["loader", "client CPU, µs per sample", "among remote loaders", "samples/s", "with JPEG decoding"], lines),
-                  "Client CPU time per sample in µs (less is better)", list(client.items()),
-                  f"For JPEGs of 116 KB, Weir's dataset takes {number(share)} times the client CPU time of s3torchconnector, "
-                  "before decoding.")
+                  "Client CPU time per sample in µs (less is better)", list(client.items()))
 
 
 def mount(costs: Cases) -> Figure:
@@ -81,7 +78,18 @@ def staging(result: dict[str, Any]) -> Figure:
                   f"(aim {at_most(FIRST_EPOCH_TO_DIRECT_MAX, first)}). Beside a local copy, later epochs take {' and '.join(later)}.")
 
 
+def dlio(ways: dict[str, Any]) -> Figure:
+    names = {"direct": "direct", "default": "`weir run`", "immutable": "`weir run --immutable`"}
+    lines = [[name, *(f"{share:.0f} %" for share in ways[way]["utilisation"]), number(ways[way]["bytes"] / 1e6)]
+             for way, name in names.items()]
+    direct, default = (min(ways[way]["utilisation"][1:]) for way in ("direct", "default"))
+    return Figure(table(["way", "cold epoch", "second", "third", "MB from the origin"], lines),
+                  headline=f"Behind a link of 50 MB/s, `weir run` raises the accelerator's utilisation in warm epochs from {direct:.0f} % "
+                           f"to {default:.0f} %.")
+
+
 BENCHMARKS = [
+    Benchmark("dlio", "pytest perf/figures/dlio_figures.py --timeout 0", dlio, ["DLIO", "s3dlio", "torch"], memory_gib=10, seconds_max=600),
     Benchmark("origin", "pytest perf/figures/origin_figures.py", origin, ["torch", "obstore", "runai-model-streamer", "s3torchconnector"]),
     Benchmark("staging", "pytest perf/figures/staging_figures.py --timeout 0", staging, ["torch", "torchvision", "AWS CLI", "s5cmd"],
               memory_gib=20, seconds_max=3000),

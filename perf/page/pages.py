@@ -11,11 +11,13 @@ from harness.node import ROOT
 
 RESULTS = "perf/results"
 # Each page, and the file that has its prose.
-PAGES = {"perf/README.md": "perf/page/README.in", "perf/LIMITS.md": "perf/page/LIMITS.in",
-         "perf/FEATURES.md": "perf/page/FEATURES.in", "README.md": "README.md"}
+PAGES = {f"perf/{name}.md": f"perf/page/{name}.in" for name in ["README", "TRAINING", "LIMITS", "FEATURES"]} | {"README.md": "README.md"}
 # The benchmarks that the project's README repeats, and its links to them.
-HEADLINES = {"caches": "[An unchanged S3 client](perf/README.md#a-cache-in-front-of-s3)", "disks": "[Scaling](perf/README.md#disks)",
-             "https": "[HTTPS](perf/README.md#https)", "loaders": "[PyTorch](perf/README.md#data-loaders)"}
+HEADLINES = {"caches": "[An unchanged S3 client](perf/README.md#a-cache-in-front-of-s3)",
+             "revalidation": "[Default settings](perf/README.md#the-cost-of-revalidation)",
+             "dlio": "[DLIO, unofficial](perf/README.md#mlperf-storages-dlio-unofficial)",
+             "https": "[HTTPS](perf/README.md#https)", "disks": "[Scaling](perf/LIMITS.md#disks)"}
+MARKED = re.compile(r"(?s)<!-- (\w+) -->.*?<!-- end -->")
 
 
 def save(root: pathlib.Path, benchmark: Benchmark, result: dict[str, Any]) -> None:
@@ -33,7 +35,7 @@ def sources(results: dict[str, Any]) -> list[str]:
 
 def render(root: pathlib.Path, benchmarks: list[Benchmark], allow_gaps: bool) -> list[str]:
     """Returns the reasons why the results are not fit to publish."""
-    blocks, results, headlines, problems = {}, {}, [], []
+    blocks, results, headlines, problems = {}, {}, {}, []
     for benchmark in benchmarks:
         name = benchmark.name
         try:
@@ -47,16 +49,16 @@ def render(root: pathlib.Path, benchmarks: list[Benchmark], allow_gaps: bool) ->
         if figure.bars:
             (root / RESULTS / f"{name}.svg").write_text(bar_chart(figure.plot_title, figure.bars))
             blocks[name] += f"\n\n![{figure.plot_title}](results/{name}.svg)"
-        if name in HEADLINES:
-            headlines.append(f"* {HEADLINES[name]}: {figure.headline}")
+        headlines[name] = figure.headline
     if problems and not allow_gaps:
         return [*problems, "the pages are unchanged, and --render writes them with these gaps"]
-    if len(sources(results)) > 1:
-        problems.append("the results come from several binaries or machines")
-    versions = dict.fromkeys(f"{name} {version}" for result in results.values() for name, version in result["versions"].items())
-    blocks |= {"source": "\n".join(sources(results)), "versions": f"Versions: {', '.join(versions)}.", "headlines": "\n".join(headlines)}
+    blocks["headlines"] = "\n".join(f"* {link}: {headlines[name]}" for name, link in HEADLINES.items() if name in headlines)
     for page, template in PAGES.items():
         text = (ROOT / template).read_text()
-        text = re.sub(r"(?s)<!-- (\w+) -->.*?<!-- end -->", lambda old: f"<!-- {old[1]} -->\n\n{blocks.pop(old[1])}\n\n<!-- end -->", text)
-        (root / page).write_text(text)
+        if shown := {name: results[name] for name in MARKED.findall(text) if name in results}:
+            versions = dict.fromkeys(f"{name} {version}" for result in shown.values() for name, version in result["versions"].items())
+            blocks["source"] = "\n".join([*sources(shown), f"Peers and clients: {', '.join(versions)}."])
+        if len(sources(shown)) > 1:
+            problems.append(f"the results of {page} come from several binaries or machines")
+        (root / page).write_text(MARKED.sub(lambda old: f"<!-- {old[1]} -->\n\n{blocks.pop(old[1])}\n\n<!-- end -->", text))
     return problems + [f"no page has the marker {name}" for name in blocks]

@@ -22,6 +22,7 @@ PROGRAMS = {
     "DuckDB": "duckdb --version",
     "MinIO": '"${MINIO:-minio}" --version',
     "AIStore": 'test -x "${AIS_NODE:?}" && git -C "${AIS_SOURCE:?}" rev-parse --short=9 HEAD',
+    "DLIO": 'git -C "${DLIO_SOURCE:?}" rev-parse --short=9 HEAD',
 }
 
 

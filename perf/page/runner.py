@@ -15,6 +15,7 @@ from typing import Any
 
 from benchmark import Benchmark, Failure
 from harness.node import ROOT
+from pages import PAGES, RESULTS
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 # A trial may run on a busy machine.
@@ -24,7 +25,7 @@ PIECE_BYTES = 256 << 20
 
 
 def build_package() -> pathlib.Path:
-    written = [":!perf/results", ":!perf/README.md", ":!perf/LIMITS.md", ":!perf/FEATURES.md", ":!README.md"]
+    written = [f":!{path}" for path in [RESULTS, *PAGES]]
     if subprocess.run(["git", "diff", "--quiet", "HEAD", "--", *written], cwd=ROOT).returncode:
         raise Failure("the results name a commit: commit your changes first")
     subprocess.run(["cargo", "xtask", "package", "archive"], cwd=ROOT, check=True)
