@@ -217,3 +217,11 @@ def test_a_hanging_origin_is_a_problem_and_its_cached_objects_are_listed(visit, 
         origin.process.send_signal(signal.SIGCONT)
         node.stop()
         origin.stop()
+
+
+def test_a_new_bucket_does_not_take_the_name_of_a_remote_one(log_in, origin):
+    origin.make("twin")
+    console = log_in("root", "buckets")
+    console.click("Create bucket")
+    console.submit("Create", {"Name": "twin"})
+    expect(console.dialog.get_by_role("alert")).to_contain_text("s3://twin has this name")
