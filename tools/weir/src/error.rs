@@ -97,9 +97,9 @@ impl ToolError {
             Self::Unreachable { endpoint, .. } if !is_plain_and_local(endpoint) => {
                 Some("check that the node runs there, or name another with --endpoint or WEIR_ENDPOINT")
             }
-            Self::Unreachable { .. } => {
-                Some("start one with `weir playground`, or name another with --endpoint or WEIR_ENDPOINT")
-            }
+            Self::Unreachable { .. } => Some(
+                "check the node, start one with `weir playground`, or name another with --endpoint or WEIR_ENDPOINT",
+            ),
             Self::Refused { status, message } => hint_to(*status, message),
             Self::Checksum { .. } => {
                 Some("nothing of it was kept; try again, and check memory and network if it happens again")

@@ -134,7 +134,8 @@ fn waits(recent: &Recent, each_max: usize) -> Table {
     let mut table = table(["longest waits", "on host", "requests", "mean wait"]);
     for (kind, waits) in [("origin of", &recent.origins), ("disk", &recent.disks), ("peer", &recent.peers)] {
         table.add_rows(waits.iter().take(each_max).map(|wait| {
-            let name = format!("{kind} {}", printable(wait.peer_host.as_ref().unwrap_or(&wait.name)));
+            let on_host = wait.peer_host.as_ref().map_or(String::new(), |host| format!(" on {host}"));
+            let name = printable(&format!("{kind} {}{on_host}", wait.name));
             [name, printable(&wait.host), wait.waited.requests.to_string(), latency(wait.mean_micros())]
         }));
     }
