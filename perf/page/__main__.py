@@ -1,4 +1,4 @@
-"""Measures the figures of perf/README.md and the pages beside it with one binary, and writes the results, plots and tables. See perf/METHOD.md."""
+"""Measures the performance pages with one binary, and writes the results, plots and tables. See perf/METHOD.md."""
 
 import argparse
 import os

@@ -40,7 +40,8 @@ def caches(datasets: Epochs) -> Figure:
 
 
 def revalidation(distances: dict[str, dict[str, dict[str, list[float]]]]) -> Figure:
-    times = {(far, size, way): median(each) for far, sizes in distances.items() for size, ways in sizes.items() for way, each in ways.items()}
+    times = {(far, size, way): median(each)
+             for far, sizes in distances.items() for size, ways in sizes.items() for way, each in ways.items()}
     sizes = list(next(iter(distances.values())))
     lines = [[size, *(f"{number(times[far, size, 'origin'])} / {number(times[far, size, 'default'])}" for far in distances),
               number(median(times[far, size, "immutable"] for far in distances))] for size in sizes]
