@@ -347,8 +347,12 @@ def test_a_moved_copy_resumes(site, client, bucket, shards):
 
 def test_a_slow_listing_of_shards_shows_its_progress(client, bucket, monkeypatch, capsys):
     monkeypatch.setattr(weir._index, "QUIET_SECONDS", 0)
-    filled(client, bucket, True)
-    assert re.findall(r"\] (\d+/\d+) shards", capsys.readouterr().err) == ["16/18", "18/18"]
+    # The listing reports after each round, which has at most 512 shards.
+    for number in range(513):
+        client.write(f"{bucket}/{number:03}.tar", tar([(f"{number}.data", b"1")]))
+    Dataset(bucket, shards=True, client=client)
+    first, last = re.findall(r"\] (\d+)/513 shards", capsys.readouterr().err)
+    assert 0 < int(first) < int(last) == 513
 
 
 def test_overlapping_uris_are_refused(client, bucket):

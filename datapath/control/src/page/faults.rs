@@ -228,7 +228,7 @@ mod tests {
         check(|live| health(live, 1).broken_control_links.push(third()), &[("h1 cannot", "h2:8081")]);
         check(
             |live| health(live, 2).symptoms.stalled_disks = ["/d".into()].into(),
-            &[("hangs", "disable /d")],
+            &[("hangs", "disable --no-resilver /d")],
         );
         check(
             |live| health(live, 2).symptoms.full_disks = ["/d".into()].into(),
