@@ -132,8 +132,8 @@ def weir(cache: Cache, running: contextlib.ExitStack, origin: str, buckets: list
     cache.pid = cache.group.run(running, cache.home / "log", binary(), "serve", "--config", config)
     wait_for(lambda: status(cache.port, "GET", "/v1/health?prr=true") in (200, 401, 403), seconds=30)
     keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "WEIR_ENDPOINT": f"http://127.0.0.1:{cache.port}"}
-    for bucket in buckets:
-        subprocess.run([binary(), "cache", "set", f"s3://{bucket}", "--immutable"], env=keys, check=True, capture_output=True)
+    for words in [["cluster", "wait"], *(["cache", "set", f"s3://{bucket}", "--immutable"] for bucket in buckets)]:
+        subprocess.run([binary(), *words], env=keys, check=True, stdout=subprocess.DEVNULL)
 
 
 def nginx(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str]) -> None:
