@@ -33,6 +33,8 @@ const THIRD: &str = "9bec2aef.tar.gz";
 const FOURTH: &str = "4af956ea.tar.gz";
 /// The archive of the fifth release.
 const FIFTH: &str = "fe57ae35.tar.gz";
+/// The archive of the sixth release.
+const SIXTH: &str = "0621be4d.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -56,8 +58,13 @@ fn unpack(archive: &Path, dir: &Path) {
 #[test]
 #[ignore = "slow: cargo xtask ci"]
 fn data_of_released_versions_opens() {
+    let names = std::fs::read_dir(archives()).unwrap().map(|entry| entry.unwrap().file_name());
+    let names = Vec::from_iter(
+        names.filter_map(|name| name.into_string().ok().filter(|name| name.ends_with(".tar.gz"))),
+    );
+    assert!(names.len() >= 6, "{names:?}");
     // One after the other, because the stored nodes have fixed addresses.
-    ["0621be4d.tar.gz", FIFTH, FOURTH, THIRD, SECOND, FIRST].into_iter().for_each(opens);
+    names.iter().for_each(|name| opens(name));
 }
 
 fn opens(archive: &str) {
@@ -71,8 +78,9 @@ fn opens(archive: &str) {
     let has_fourth = has_third && archive != THIRD;
     let has_fifth = has_fourth && archive != FOURTH;
     let has_sixth = has_fifth && archive != FIFTH;
+    let has_seventh = has_sixth && archive != SIXTH;
     if has_third {
-        third::files::check(dir.path(), has_fifth);
+        third::files::check(dir.path(), has_fifth, has_seventh);
     }
 
     let mut world = World::of_archive(dir.path());
@@ -81,9 +89,16 @@ fn opens(archive: &str) {
         fourth::block_origin(&world);
     }
     world.run();
-    // Only a TTL that an operator has chosen outlasts the upgrade. The sixth archive's cluster has 60 s.
+    // Only a TTL that an operator has chosen outlasts the upgrade. In the sixth archive, 60 s is no such choice.
     let chosen = if has_fourth { fourth::DEFAULT_TTL } else { "0s" };
-    assert_eq!(world.default_ttls(), [chosen, if has_sixth { "0s" } else { chosen }].map(|ttl| json!(ttl)));
+    let of_cluster = if has_seventh {
+        "1m"
+    } else if has_sixth {
+        "0s"
+    } else {
+        chosen
+    };
+    assert_eq!(world.default_ttls(), [chosen, of_cluster].map(|ttl| json!(ttl)), "{archive}");
     world.never_expire();
     let compare = |world: &World, when: &str| {
         // An error names the node that answers.

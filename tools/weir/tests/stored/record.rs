@@ -1,4 +1,4 @@
-//! Has an older version store data, and makes an archive of its directories and answers.
+//! Has the latest release store data, and makes an archive of its directories and answers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::answers::Recorded;
 use super::world::{ALONE, NODES, World, configure};
-use super::{FIFTH, FIRST, FOURTH, SECOND, THIRD, fifth, fourth, second, sixth, third};
+use super::{fifth, fourth, second, sixth, third};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -40,12 +40,12 @@ const OBJECTS: [(&str, usize); 19] = [
 ];
 
 /// Buckets of each cluster: the name, the properties at creation, and the properties that are set after the objects are
-/// stored. The first version also accepts properties that have no effect.
-fn buckets() -> [(&'static str, Value, Value); 6] {
-    let without_effect = |props: Value| if is_first() { props } else { json!({}) };
+/// stored.
+fn buckets() -> [(&'static str, Value, Value); 5] {
     let none = || json!({});
     [
-        ("data", none(), none()),
+        // With one copy, the last changes are only in a journal.
+        ("data", json!({"ec": {"enabled": false}, "mirror": {"enabled": false}}), none()),
         ("copied", json!({"mirror": {"enabled": true, "copies": 2}}), none()),
         ("hasty", json!({"durability": "relaxed", "etag": "fast", "checksum": {"type": "md5"}}), none()),
         (
@@ -53,51 +53,14 @@ fn buckets() -> [(&'static str, Value, Value); 6] {
             json!({"checksum": {"type": "sha256"}}),
             json!({"access": "ro", "extra": {"custom": "a note"}}),
         ),
-        ("fronted", none(), without_effect(json!({"backend_bck": {"name": "remote", "provider": "aws"}}))),
-        (
-            "settings",
-            json!({"lru": {"enabled": true}, "write_policy": {"data": "delayed"}}),
-            without_effect(
-                json!({"versioning": {"validate_warm_get": true}, "features": "2048", "chunks": {"objsize_limit": "1GiB"}}),
-            ),
-        ),
+        ("settings", json!({"lru": {"enabled": true}, "write_policy": {"data": "delayed"}}), none()),
     ]
 }
 
-/// Whether the archive is that of the first version.
-fn is_first() -> bool {
-    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| archive.ends_with(FIRST))
-}
-
-/// Whether the archive is that of the third version, or of a later one.
-fn has_third() -> bool {
-    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FIRST) && !archive.ends_with(SECOND))
-}
-
-/// Whether the archive is that of the fourth version, or of a later one.
-fn has_fourth() -> bool {
-    has_third() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(THIRD))
-}
-
-/// Whether the archive is that of the fifth version, or of a later one.
-fn has_fifth() -> bool {
-    has_fourth() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FOURTH))
-}
-
-/// Whether the archive is that of the sixth version, or of a later one.
-fn has_sixth() -> bool {
-    has_fifth() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FIFTH))
-}
-
-/// Settings of the cluster. The first version also accepts settings that have no effect.
+/// Settings of the cluster.
 fn cluster_settings() -> Value {
-    let mut settings = json!({"space": {"cleanupwm": 60, "lowwm": 70, "highwm": 89, "out_of_space": 97},
-        "lru": {"dont_evict_time": "3h"}, "fshc": {"test_files": 5}});
-    if is_first() {
-        settings["net"] = json!({"http": {"use_https": true}});
-        settings["log"] = json!({"level": "4"});
-    }
-    settings
+    json!({"space": {"cleanupwm": 60, "lowwm": 70, "highwm": 89, "out_of_space": 97},
+        "lru": {"dont_evict_time": "3h"}, "fshc": {"test_files": 5}})
 }
 
 /// Content of an object: lines that compress well. Each has the object's name and a rounded line number.
@@ -177,7 +140,8 @@ pub(crate) fn change(world: &World, node: usize, line: &str, fields: &[&str], bo
 /// Stores everything through one node.
 fn store(world: &World, node: usize) -> Begun {
     let ais = |method: &str, bucket: &str, action: &Value| {
-        let line = format!("{method} /v1/buckets/{bucket}?provider=ais");
+        // The origin of these tests has a bucket of every name.
+        let line = format!("{method} /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true");
         change(world, node, &line, &[], action.to_string().as_bytes());
     };
     let put = |bucket: &str, name: &str, fields: &[&str], body: &[u8]| {
@@ -308,28 +272,18 @@ fn record() {
         |name: &str| PathBuf::from(std::env::var_os(name).unwrap_or_else(|| panic!("{name} is not set")));
     let (program, archive) = (given("WEIR_OLD"), given("WEIR_ARCHIVE"));
     let (dir, kept) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    configure(dir.path(), if is_first() { &NODES[..4] } else { &NODES });
+    configure(dir.path(), &NODES);
     let mut world = World::start(dir.path(), &program);
     let begun = [store(&world, ALONE), store(&world, 1)];
-    if !is_first() {
-        second::store(&world, tempfile::tempdir().unwrap().path());
-    }
-    if has_fifth() {
-        fifth::set_rule(&world);
-    }
-    if has_fourth() {
-        // Before the backups of the next step.
-        fourth::store(&world);
-    }
-    if has_fifth() {
-        fifth::store(&world);
-    }
-    if has_sixth() {
-        sixth::store(&world);
-    }
-    if has_third() {
-        third::store(&world);
-    }
+    second::store(&world, tempfile::tempdir().unwrap().path());
+    fifth::set_rule(&world);
+    fourth::store(&world);
+    fifth::store(&world);
+    sixth::store(&world);
+    // This takes the backups, which must have the rules of the other steps.
+    third::store(&world);
+    // Cached blocks reach their extents after the response, and a node syncs those within half a second.
+    std::thread::sleep(std::time::Duration::from_secs(3));
     hurry(&world);
     world.stop("KILL");
     assert!(pending(dir.path()), "all changes were in their files already: try again");
@@ -341,18 +295,8 @@ fn record() {
     world.restart();
     let mut answers: Vec<Recorded> =
         [ALONE, 2].into_iter().flat_map(|node| ask_for_all(&world, node)).collect();
-    if !is_first() {
-        answers.extend(second::ask_for_all(&world));
-    }
-    if has_third() {
-        answers.extend(third::ask_for_all(&world));
-    }
-    if has_fourth() {
-        answers.extend(fourth::ask_for_all(&world));
-    }
-    if has_fifth() {
-        answers.extend(fifth::ask_for_all(&world));
-    }
+    let later = [second::ask_for_all, third::ask_for_all, fourth::ask_for_all, fifth::ask_for_all];
+    answers.extend(later.into_iter().flat_map(|ask| ask(&world)));
     std::fs::write(kept.path().join("answers.json"), serde_json::to_vec_pretty(&answers).unwrap()).unwrap();
     std::fs::write(kept.path().join("begun.json"), serde_json::to_vec(&begun).unwrap()).unwrap();
     let mut tar = Command::new("tar");
@@ -364,6 +308,8 @@ fn record() {
         "--hole-detection=raw",
     ]);
     tar.args(["--xattrs", "--xattrs-include=user.*", "--sort=name", "--owner=root:0", "--group=root:0"]);
+    // This file counts only in the same boot, so the test would depend on the host.
+    tar.arg("--exclude=extents.recent-*");
     tar.arg("--file").arg(archive).arg("--directory").arg(kept.path()).arg(".");
     assert!(tar.status().unwrap().success());
 }

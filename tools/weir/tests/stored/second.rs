@@ -32,7 +32,13 @@ pub(crate) fn store(world: &World, scratch: &Path) {
         let ec =
             json!({"enabled": true, "objsize_limit": limit, "data_slices": 3, "parity_slices": 2 + limit});
         let create = json!({"action": "create-bck", "value": {"ec": ec}}).to_string();
-        change(world, 1, &format!("POST /v1/buckets/{bucket}?provider=ais"), &[], create.as_bytes());
+        change(
+            world,
+            1,
+            &format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true"),
+            &[],
+            create.as_bytes(),
+        );
         (0..OBJECTS).for_each(|n| change(world, 1, &format!("PUT /{bucket}/o{n}"), &[], &object(n)));
     }
     for (name, len) in MEMBERS {

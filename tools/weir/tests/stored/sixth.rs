@@ -1,13 +1,12 @@
 //! The kinds of data that came with the sixth release: cluster format 3, fragments of blocks, and pages of members. Its
-//! cluster has the default TTL with which that release created it.
+//! cluster has a default TTL of 60 s, which that release did not tell from an operator's choice.
 
 use weir_ais::direct::{Item, Request, Version};
 use weir_types::{Bucket, BucketName, Provider};
 
 use super::record::text;
-use super::third::files::Files;
 use super::world::{ALONE, World};
-use crate::nodes::{output_of, until};
+use crate::nodes::output_of;
 
 const ENTRIES: [usize; 2] = [ALONE, 1];
 /// An object of the immutable bucket, of which the cache has only this range.
@@ -22,7 +21,6 @@ pub(super) fn store(world: &World) {
     for node in ENTRIES {
         read_range(world, node);
         list_members(world, node);
-        until("the fragment and the page are on their disks", || has_files(world, node).then_some(()));
         output_of(world.client(node).args(["evict", &format!("s3://remote/{SHARD}")]));
     }
     output_of(world.client(1).args(["cache", "default", "1m"]));
@@ -37,12 +35,6 @@ pub(super) fn check(world: &World) {
         list_members(world, node);
     }
     assert_eq!(downloads(), before, "a fragment or a page of members was read from the origin");
-}
-
-fn has_files(world: &World, node: usize) -> bool {
-    let files = Files::of(&world.dir, node);
-    let has = |place: &str| files.with(place).next().is_some();
-    has(&format!("/%ob/{}.", SAMPLED.0)) && has(&format!("/#weir-blocks/{:032}/%ob/", 1))
 }
 
 fn read_range(world: &World, node: usize) {

@@ -3,7 +3,6 @@
 
 use serde_json::{Value, json};
 
-use super::files;
 use crate::nodes::until;
 use crate::stored::answers::Recorded;
 use crate::stored::record::{change, text};
@@ -45,10 +44,7 @@ pub(super) fn store(world: &World, node: usize) {
         assert!(read(world, node, name) == text(name, 1000), "{name}");
     }
     world.origin.put("partial", &text("partial", PARTIAL_BYTES));
-    for block in CACHED_BLOCKS {
-        read_block(world, node, block);
-        until("the block is on its disk", || files::has_block(&world.dir, node, block).then_some(()));
-    }
+    CACHED_BLOCKS.into_iter().for_each(|block| read_block(world, node, block));
     let create = json!({"action": "create-inventory", "value": {"name": "first"}}).to_string();
     let job = json!({"ID": world.of(node, &format!("POST {BUCKET}"), &[], create.as_bytes()).text()});
     let status = until("the inventory is complete", || {

@@ -13,7 +13,7 @@ use crate::stored::world::{ALONE, NODES};
 const FORMAT_2: &[u8] = b"WR\x02\x00";
 
 /// Checks the directories of an archive on which no node has started yet. `is_tagged` says that it has cluster format 2.
-pub(crate) fn check(dir: &Path, is_tagged: bool) {
+pub(crate) fn check(dir: &Path, is_tagged: bool, has_extents: bool) {
     let backup = if is_tagged { b"WEIRST02" } else { b"WEIRST01" };
     for node in ENTRIES {
         let files = Files::of(dir, node);
@@ -28,11 +28,15 @@ pub(crate) fn check(dir: &Path, is_tagged: bool) {
         expect("an inventory", files.any("/control/inventories/", |bytes| bytes.ends_with(b"weirinv1")));
         expect("a backup", fs::read(backup::path(dir, node)).unwrap().starts_with(backup));
 
-        let is_header =
-            |path: &PathBuf| fs::read(path).unwrap().is_empty() && has(&record(path), b"weir.blocks");
-        expect("the header of a partial object", files.with("/ruled/%ob/partial").any(is_header));
-        let blocks = Vec::from_iter((0..3).rev().filter(|block| has_block(dir, node, *block)));
-        assert_eq!(blocks, CACHED_BLOCKS, "{}", NODES[node]);
+        if has_extents {
+            expect("extents", files.with("/%wk/extents.0").next().is_some());
+        } else {
+            let is_header =
+                |path: &PathBuf| fs::read(path).unwrap().is_empty() && has(&record(path), b"weir.blocks");
+            expect("the header of a partial object", files.with("/ruled/%ob/partial").any(is_header));
+            let blocks = Vec::from_iter((0..3).rev().filter(|block| has_block(dir, node, *block)));
+            assert_eq!(blocks, CACHED_BLOCKS, "{}", NODES[node]);
+        }
 
         for name in ["/tagged/%ob/lasting", "/data/%ob/with checksums beside it"] {
             expect("a record of format 2", files.with(name).any(|path| record(path).starts_with(FORMAT_2)));
@@ -64,7 +68,7 @@ fn check_protected(files: &Files) {
 }
 
 /// Whether the standalone node or the cluster has this block of the partial object.
-pub(super) fn has_block(dir: &Path, node: usize, block: usize) -> bool {
+fn has_block(dir: &Path, node: usize, block: usize) -> bool {
     Files::of(dir, node)
         .with("/#weir-blocks/")
         .any(|path| path.extension() == Some(block.to_string().as_ref()))

@@ -52,7 +52,7 @@ fn create(world: &World, node: usize, bucket: &str) {
     change(
         world,
         node,
-        &format!("POST /v1/buckets/{bucket}?provider=ais"),
+        &format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true"),
         &[],
         br#"{"action":"create-bck"}"#,
     );
