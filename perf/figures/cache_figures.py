@@ -109,7 +109,7 @@ def test_epochs(origin: Origin, tmp_path: pathlib.Path) -> None:
     buckets = [each.bucket for each in DATASETS.values()]
     for name in os.environ.get("WEIR_CACHES", ",".join(cache_peers.STARTS)).split(","):
         with contextlib.ExitStack() as running:
-            cache = cache_peers.start(name, running, tmp_path / re.sub(r"\W+", "-", name), origin.url, buckets)
+            cache = cache_peers.start(name, running, tmp_path / name.replace(" ", "-"), origin.url, buckets)
             for title, dataset in DATASETS.items():
                 results[title][name] = measure(cache, dataset, origin, tmp_path)
     save_result(results)

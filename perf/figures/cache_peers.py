@@ -131,7 +131,8 @@ def weir(cache: Cache, running: contextlib.ExitStack, origin: str, buckets: list
     (config := cache.home / "weir.toml").write_text(WEIR.format(home=cache.home, port=cache.port, key=KEY, secret=SECRET, origin=origin))
     cache.pid = cache.group.run(running, cache.home / "log", binary(), "serve", "--config", config)
     wait_for(lambda: status(cache.port, "GET", "/v1/health?prr=true") in (200, 401, 403), seconds=30)
-    keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "WEIR_ENDPOINT": f"http://127.0.0.1:{cache.port}"}
+    keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{cache.port}"}
+    keys["WEIR_ENDPOINT"] = keys["AWS_ENDPOINT_URL"]
     for words in [["cluster", "wait"], *(["cache", "set", f"s3://{bucket}", "--immutable"] for bucket in buckets)]:
         subprocess.run([binary(), *words], env=keys, check=True, stdout=subprocess.DEVNULL)
 
@@ -185,7 +186,7 @@ def rclone(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str
 
 
 STARTS: dict[str, Callable[[Cache, contextlib.ExitStack, str, list[str]], None]] = {
-    "Weir": weir, "Weir, default": lambda cache, running, origin, _: weir(cache, running, origin, []),
+    "Weir": weir, "Weir by default": lambda cache, running, origin, _: weir(cache, running, origin, []),
     "nginx": nginx, "Traffic Server": traffic_server, "AIStore": aistore, "rclone": rclone}
 
 

@@ -27,7 +27,7 @@ def caches(datasets: Epochs) -> Figure:
             best = min(peers, key=peers.__getitem__)
             most, ratio = TINY_TO_BEST_MAX if (dataset, case) == ("4 KiB", "memory") else aim, own / peers[best]
             shares[dataset, case], peer = number(ratio), f"{best}: {number(peers[best])}"
-            lines.append([title, dataset, number(cost(dataset, "Weir, default", case)), number(own), f"**{peer}**" if ratio > 1 else peer,
+            lines.append([title, dataset, number(cost(dataset, "Weir by default", case)), number(own), f"**{peer}**" if ratio > 1 else peer,
                           f"{number(ratio)} ({at_most(most, ratio)})"])
     read = cost("ranges of 64 KiB", "Weir", "disk", "disk")
     text = table(["epoch", "dataset", "Weir, default", "`--immutable`", "best peer", "ratio (aim)"], lines)
