@@ -3,6 +3,8 @@
 //! The client has threads of its own, because TLS, the copying of bytes and slow name servers would delay control
 //! requests.
 
+use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,31 +12,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::handshake;
-use hyper::header::{ACCEPT_ENCODING, HOST, IF_RANGE, LOCATION, RANGE, USER_AGENT};
+use hyper::header::{ACCEPT_ENCODING, IF_RANGE, LOCATION, RANGE, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use hyper_util::client::legacy::Client as Pool;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 use weir_ais::shown_link;
 use weir_cluster::Reach;
 use weir_threads::Place;
 use weir_trust::Trust;
 use weir_types::{Error, Upstream};
 
-use super::idle::{Idle, Sender};
+use super::connector::Connector;
 use super::pauses::Pauses;
 use super::url::{host_and_port, of_link, of_redirect};
 
 /// Redirects of one request.
 const REDIRECTS_MAX: usize = 10;
-/// Time to resolve a name, and to connect to each address.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Time that a server may take for the head of its answer.
+/// Less than the 5 s after which Apache and Node.js close an idle connection.
+const IDLE_MAX: Duration = Duration::from_secs(4);
+/// Time to connect, and to get the head of the answer.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 
 /// The error for a file that another try may read. `why` must have no secret of the link.
@@ -73,9 +72,9 @@ impl Ask {
 /// The client.
 pub(super) struct Client {
     runtime: Handle,
-    tls: Result<TlsConnector, String>,
+    /// A connection's address was checked against one reach, so it serves no job with another.
+    pools: BTreeMap<Reach, Pool<Connector, Empty<Bytes>>>,
     pauses: Pauses,
-    idle: Idle,
     /// `None` only while the client is dropped.
     threads: Option<Runtime>,
 }
@@ -105,11 +104,13 @@ impl Client {
             true => Err("this host has no root certificates: install them, or set SSL_CERT_FILE".into()),
             false => Ok(TlsConnector::from(Arc::new(trust.client().with_no_client_auth()))),
         };
+        let mut builder = Pool::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        let pool = |reach| (reach, builder.build(Connector { reach, tls: tls.clone() }));
         Ok(Self {
             runtime: threads.handle().clone(),
-            tls,
+            pools: [Reach::Public, Reach::Private, Reach::Host].map(pool).into(),
             pauses: Pauses::default(),
-            idle: Idle::default(),
             threads: Some(threads),
         })
     }
@@ -143,14 +144,9 @@ impl Client {
     async fn send(&self, to: &Uri, ask: &Ask, own: bool) -> Result<Response<Incoming>, Error> {
         let shown = shown_link(&to.to_string());
         let invalid = |error: hyper::http::Error| permanent(format!("{shown}: {error}"));
-        let path = to.path_and_query().map_or("/", |path| path.as_str());
-        let (host, port) = host_and_port(to);
-        let default = if to.scheme_str() == Some("https") { 443 } else { 80 };
-        let host = if port == default { host } else { format!("{host}:{port}") };
         let mut request = Request::builder()
             .method(ask.method.clone())
-            .uri(path)
-            .header(HOST, host)
+            .uri(to)
             .header(USER_AGENT, concat!("weir/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT_ENCODING, "identity");
         if let Some((first, validator)) = &ask.rest {
@@ -160,77 +156,15 @@ impl Client {
             request = request.header(name, value);
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(invalid)?;
-        let passing = |what: String| temporary(format!("{shown}: {what}"));
-        let peer = (to.scheme().cloned(), host_and_port(to), ask.reach);
-        let exchange = async |mut sender: Sender| {
-            let answer = timeout(HEAD_MAX, sender.send_request(request.clone())).await;
-            tokio::spawn(self.idle.clone().keep(peer.clone(), sender));
-            answer.map_err(|_| passing(format!("no response in {HEAD_MAX:?}")))
-        };
-        // The server may have closed an idle connection just now.
-        if let Some(sender) = self.idle.take(&peer)
-            && let Ok(response) = exchange(sender).await?
-        {
-            return Ok(response);
-        }
-        exchange(self.connect(to, ask.reach).await?).await?.map_err(|error| passing(reason(&error)))
-    }
-
-    /// Connects to a host, but only at addresses that `reach` allows. The host name is resolved only once, so
-    /// the owner of the name cannot swap the address after the check.
-    async fn connect(&self, to: &Uri, reach: Reach) -> Result<Sender, Error> {
-        let shown = shown_link(&to.to_string());
-        let passing = |what: String| temporary(format!("{shown}: {what}"));
-        let lasting = |what: String| permanent(format!("{shown}: {what}"));
-        let (host, port) = host_and_port(to);
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let found = timeout(CONNECT_MAX, lookup_host((host.as_str(), port))).await;
-        let found = found.map_err(|_| passing("the name is not resolved".into()))?;
-        let found: Vec<_> = found.map_err(|error| passing(error.to_string()))?.collect();
-        let allowed = found.iter().filter(|address| reach.allows(address.ip()));
-        let mut last = match found.first() {
-            Some(address) => lasting(format!(
-                "{} is an address of this host or of a private network: downloads from there are not allowed",
-                address.ip()
-            )),
-            None => passing("the name has no address".into()),
-        };
-        for address in allowed {
-            let tcp = match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
-                Ok(Ok(tcp)) => tcp,
-                Ok(Err(error)) => {
-                    last = passing(error.to_string());
-                    continue;
-                }
-                Err(_) => {
-                    last = passing(format!("no connection to {address} in {CONNECT_MAX:?}"));
-                    continue;
-                }
-            };
-            // If this fails, the connection is slower, but correct.
-            let _ = tcp.set_nodelay(true);
-            if to.scheme_str() != Some("https") {
-                return speak(tcp).await.map_err(passing);
+        let answer = timeout(HEAD_MAX, self.pools[&ask.reach].request(request)).await;
+        answer.map_err(|_| temporary(format!("{shown}: no response in {HEAD_MAX:?}")))?.map_err(|error| {
+            let what = format!("{shown}: {}", reason(&error));
+            match error.source().and_then(|cause| cause.downcast_ref::<Error>()) {
+                Some(cause) if !cause.is_temporary() => permanent(what),
+                _ => temporary(what),
             }
-            let tls = self.tls.as_ref().map_err(|why| lasting(why.clone()))?;
-            let name = ServerName::try_from(host).map_err(|error| lasting(error.to_string()))?;
-            let secure = timeout(CONNECT_MAX, tls.connect(name, tcp)).await;
-            let secure = secure.map_err(|_| passing("TLS takes too long".into()))?;
-            return speak(secure.map_err(|error| passing(reason(&error)))?).await.map_err(passing);
-        }
-        Err(last)
+        })
     }
-}
-
-/// Begins HTTP on a connection. A background task drives the connection while the answer is read.
-async fn speak<T>(stream: T) -> Result<Sender, String>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|e| reason(&e))?;
-    // A connection error can be ignored here, because the code that reads the answer gets it too.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(sender)
 }
 
 /// The innermost cause, which is the most specific one.

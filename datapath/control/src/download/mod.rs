@@ -6,8 +6,8 @@
 //!
 //! | file | its part |
 //! |---|---|
-//! | `client` | connections and requests |
-//! | `idle` | connections between requests |
+//! | `client` | requests and redirects |
+//! | `connector` | connections |
 //! | `owners` | changes of the owners, and the files that no target downloads |
 //! | `url` | parts of URLs |
 //! | `small_file` | a file in memory, for other jobs |
@@ -15,7 +15,7 @@
 //! | `tasks` | the state of each job's files, for users |
 
 mod client;
-mod idle;
+mod connector;
 mod owners;
 mod pauses;
 mod small_file;
