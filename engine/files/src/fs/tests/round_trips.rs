@@ -15,12 +15,20 @@ fn a_new_file_costs_its_lookup_and_its_upload_and_an_exclusive_one_also_its_clai
 }
 
 #[test]
-fn a_thread_that_creates_many_files_sees_a_direct_write_at_once() {
-    let (bucket, [mut host, _]) = site(true);
+fn a_thread_that_creates_many_files_sees_the_writes_of_others_at_once() {
+    let (bucket, [mut host, mut other]) = site(true);
     (0..20).for_each(|name| host.save(&name.to_string(), "x", b"1").unwrap());
-    bucket.lock().put("direct", vec![3], None);
-    bucket.lock().written.clear();
-    assert_eq!(host.load("direct").unwrap(), [3]);
+    other.save("file", "w", b"2").and(other.make_dir("dir")).unwrap();
+    assert!(host.load("file").unwrap() == b"2" && host.list("dir").unwrap().is_empty());
+
+    let write_directly = |key| {
+        bucket.lock().put(key, vec![3], None);
+        bucket.lock().written.clear();
+    };
+    write_directly("claimed");
+    assert_eq!(host.save("claimed", "x", b"1").unwrap_err().errno, Errno::EEXIST);
+    write_directly("read");
+    assert_eq!(host.load("read").unwrap(), [3]);
 }
 
 #[test]
