@@ -90,7 +90,7 @@ def test_files_have_the_bytes_of_their_objects(site, origin, kind, way):
         assert "WARN" not in mount.log()
 
 
-def test_a_small_file_takes_one_get_at_its_owner_and_if_immutable_none_from_the_third_epoch_on(site):
+def test_a_small_file_takes_one_get_at_its_owner_and_if_immutable_none_in_later_epochs(site):
     sizes = {f"set/{n:03}": 20_000 + n for n in range(40)}
     with site.mount(filled(site, sizes) + "/set/", "--immutable") as mount:
         names = sorted(os.listdir(mount.dir))
@@ -103,7 +103,7 @@ def test_a_small_file_takes_one_get_at_its_owner_and_if_immutable_none_from_the_
             return [new - old for new, old in zip(after, before, strict=True)]
 
         assert epoch()[:2] == [40, 0]
-        until("the page cache has all files", lambda: epoch() == [0, 0, 0])
+        assert epoch() == [0, 0, 0]
     for ttl in ("0", "1h"):
         with site.mount(filled(site, sizes) + "/set", "--ttl", ttl) as mount:
             until("the gateway relays no read", lambda: epoch() == [40, 0, 0])

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the kernel reads the node's file | the node on this host hands it over, and no handle of the inode reads by requests |
 //! | by requests, past the page cache | at a first open, and for a log. Filling the page cache costs more than the request |
-//! | by requests, through the page cache | a small file is opened again, or a large one is shared or mapped |
+//! | by requests, through the page cache | a small file is immutable or opened again, or a large one is shared or mapped |
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
@@ -108,6 +108,9 @@ impl Mount {
         let mut opening = Opening { mount: self, node, file: None, whole: None, is_here: false };
         let (opened, counts) =
             (Opened { handle: request.id, closes_silently: true, ..Opened::default() }, &self.client.counts);
+        if self.settings.lifetime.is_none() {
+            self.cache_if_small(node);
+        }
         let opened = match self.files.open_to_read(node, request, &mut opening)? {
             Way::Passed(id, size) => {
                 counts.add(Count::PassedOpens, 1);
@@ -124,6 +127,16 @@ impl Mount {
         let reading = self.new_reading(opening.whole, opening.is_here);
         self.readings.lock().insert(request.id, reading);
         Ok(opened)
+    }
+
+    /// An immutable file in the page cache needs no request at its next open, so a second epoch runs at local speed.
+    fn cache_if_small(&self, node: u64) {
+        let mut tree = self.files.tree();
+        if tree.get(node).and_then(Inode::source).is_some_and(|source| source.version.size <= PIECE_BYTES)
+            && let Some(using) = tree.using(node)
+        {
+            using.wants_pages = true;
+        }
     }
 
     fn new_reading(&self, whole: Option<(Version, Arc<Piece>)>, is_here: bool) -> Arc<Mutex<Reading>> {
