@@ -41,6 +41,8 @@ impl RaftNode {
     async fn propose_here(&self, command: Command) -> Result<Applied, ControlError> {
         let Some(peers_state) = self.peers_state() else { return self.write(command).await };
         let begin = runtime::now();
+        // The first read of a bucket waits for this command, so it must outlast the loss of the leader.
+        let is_idempotent = matches!(command, Command::AddRemoteBucket { .. });
         loop {
             let outcome = if self.leads() {
                 self.propose_leading(command.clone()).await
@@ -50,13 +52,13 @@ impl RaftNode {
             } else {
                 Proposed::NotLeader
             };
+            let has_time = runtime::since(begin) < LEADER_WAIT_MAX;
             match outcome {
                 Proposed::Applied(applied) => return self.caught_up(applied).await,
                 Proposed::Refused(refused) => return Err(refused.into()),
+                Proposed::Unknown(_) if has_time && is_idempotent => runtime::sleep(LEADER_LOOK).await,
                 Proposed::Unknown(why) => return Err(ControlError::NoAgreement(why)),
-                Proposed::NotLeader if runtime::since(begin) < LEADER_WAIT_MAX => {
-                    runtime::sleep(LEADER_LOOK).await;
-                }
+                Proposed::NotLeader if has_time => runtime::sleep(LEADER_LOOK).await,
                 Proposed::NotLeader => {
                     return Err(ControlError::NoAgreement("no leader has a quorum".into()));
                 }
