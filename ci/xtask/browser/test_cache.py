@@ -219,9 +219,12 @@ def test_a_hanging_origin_is_a_problem_and_its_cached_objects_are_listed(visit, 
         origin.stop()
 
 
-def test_a_new_bucket_does_not_take_the_name_of_a_remote_one(log_in, origin):
-    origin.make("twin")
+def test_s3_clients_keep_the_remote_bucket_whose_name_a_new_one_has(log_in, team, remote):
+    remote("twin", "file")
     console = log_in("root", "buckets")
     console.click("Create bucket")
+    expect(console.dialog).to_contain_text("S3 clients keep getting that one")
     console.submit("Create", {"Name": "twin"})
-    expect(console.dialog.get_by_role("alert")).to_contain_text("s3://twin has this name")
+    expect(console.dialog).to_have_count(0)
+    team.must("HEAD", "/v1/buckets/twin?provider=ais")
+    assert len(team.must("GET", "/s3/twin/file").body) == SIZE

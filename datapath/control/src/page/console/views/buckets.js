@@ -68,8 +68,7 @@ export async function bucketsView({ caller, signal }) {
   };
   filter('');
   const create =
-    caller.may.includes('create_buckets') &&
-    button('Create bucket', () => createBucket(all.filter(isRemote)), { kind: 'primary', icon: 'add' });
+    caller.may.includes('create_buckets') && button('Create bucket', createBucket, { kind: 'primary', icon: 'add' });
   return [
     heading('Buckets', [button('Go to…', askForPlace), create]),
     h('section', { class: 'card' }, h('div', { class: 'toolbar' }, search('Filter by name', filter)), list),
@@ -124,8 +123,7 @@ function ruleBadges(cache) {
   );
 }
 
-/** @param {string[]} remotes */
-async function createBucket(remotes) {
+async function createBucket() {
   const name = input({ required: true, maxlength: 64, pattern: '(?!\\.)[A-Za-z0-9_.\\-]+' });
   const bucket = () => `ais://${name.value}`;
   const created = await prompt({
@@ -133,14 +131,10 @@ async function createBucket(remotes) {
     body: field(
       'Name',
       name,
-      'Letters, digits, dashes, underscores, and dots except at the beginning. This creates a local bucket, without an origin.',
+      'Letters, digits, dashes, underscores, and dots except at the beginning. This creates a local bucket, without an origin. If a remote bucket has this name, S3 clients keep getting that one.',
     ),
     verb: 'Create',
-    submit: () => {
-      const twin = remotes.find(remote => remote.endsWith(`://${name.value}`));
-      if (twin) throw new Error(`${twin} has this name, so S3 clients could not reach the new bucket.`);
-      return actOnBucket('POST', bucket(), 'create-bck');
-    },
+    submit: () => actOnBucket('POST', bucket(), 'create-bck'),
   });
   if (created) go('folder', { bucket: bucket(), name: '' });
 }
