@@ -1,4 +1,4 @@
-"""Shards and batches through the `aistore` SDK, whichever generation is installed beside this suite."""
+"""Shards and batches through the current `aistore` SDK."""
 
 import io
 import json
@@ -209,10 +209,6 @@ def test_dsort_moves_samples_into_new_shards(ais, bucket, tmp_path):
     assert keys == sorted(keys, reverse=True)
 
 
-current_sdk = pytest.mark.skipif(not hasattr(ListObjectFlag, "IN_ARCH_ONLY"), reason="the SDK is older than 2.3")
-
-
-@current_sdk
 def test_a_listing_has_only_members(bucket):
     for name in "only/0.txt", "only/2.txt", "only/3.txt", "only/5.txt":
         put(bucket, name, b"plain")
@@ -225,7 +221,6 @@ def test_a_listing_has_only_members(bucket):
 
 
 @pytest.mark.parametrize("streaming", [True, False])
-@current_sdk
 def test_a_batch_reads_a_bucket_with_a_namespace_and_names_its_job(ais, bucket, streaming):
     cluster = client(ais)
     other = cluster.bucket("datasets", namespace=Namespace(name="team")).create(exist_ok=True)
@@ -238,7 +233,6 @@ def test_a_batch_reads_a_bucket_with_a_namespace_and_names_its_job(ais, bucket, 
     other.delete()
 
 
-@current_sdk
 def test_a_listing_has_metadata_with_separators(bucket):
     put(bucket, "noted", b"")
     bucket.object("noted").get_writer().set_custom_props(custom := {"note": "5% at 12:30", "a:b": "%20", "plain": "1%"})

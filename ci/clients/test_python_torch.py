@@ -347,12 +347,11 @@ def test_a_moved_copy_resumes(site, client, bucket, shards):
 
 def test_a_slow_listing_of_shards_shows_its_progress(client, bucket, monkeypatch, capsys):
     monkeypatch.setattr(weir._index, "QUIET_SECONDS", 0)
-    # The listing reports after each round, which has at most 512 shards.
-    for number in range(513):
+    # The listing reports after each round, which has 64 shards for each of the three targets.
+    for number in range(193):
         client.write(f"{bucket}/{number:03}.tar", tar([(f"{number}.data", b"1")]))
     Dataset(bucket, shards=True, client=client)
-    first, last = re.findall(r"\] (\d+)/513 shards", capsys.readouterr().err)
-    assert 0 < int(first) < int(last) == 513
+    assert re.findall(r"\] (\d+)/193 shards", capsys.readouterr().err) == ["192", "193"]
 
 
 def test_overlapping_uris_are_refused(client, bucket):

@@ -9,7 +9,7 @@ use std::process::Command;
 /// The Python environments. Their libraries do not fit into one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Environment {
-    /// The `aistore` SDK 2.0, boto3, aws and the other usual clients.
+    /// The `aistore` SDK 2.3, boto3, aws and the other usual clients.
     Newer,
     /// The `aistore` SDK 1.26, with its libraries for transformers.
     Older,
