@@ -11,11 +11,17 @@ use weir_cluster::NodeId;
 
 use crate::checks::Wrong;
 use crate::cluster::{Cluster, Outcome, story};
+use crate::readers::bucket;
 use crate::world::Place;
 
 /// A gateway becomes leader while the map marks it as away.
 pub(super) fn run_mute_then_leading(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 1), Cluster::mute_then_leading)
+}
+
+/// A target first uses a remote bucket just after the leader has frozen.
+pub(super) fn run_first_use_without_leader(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 1), Cluster::first_use_without_leader)
 }
 
 /// The leadership moves by command.
@@ -170,6 +176,26 @@ impl Cluster {
         self.kill(leader, false);
         self.pass(Duration::from_secs(4))?;
         self.rest()
+    }
+
+    fn first_use_without_leader(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.rest()?;
+        // The other gateways become voters.
+        self.pass(Duration::from_secs(10))?;
+        self.world.stand(self.leader()?.0, true);
+        let (place, raft) = self.rafts()[self.gateways].clone();
+        let (tell, mut told) = futures_channel::oneshot::channel();
+        self.world.spawn_at(place, async move {
+            let added = raft.propose(Command::AddRemoteBucket { bucket: bucket(), now_ns: 1 }).await;
+            drop(tell.send(added.map(drop).map_err(|error| error.to_string())));
+        });
+        loop {
+            match told.try_recv().expect("the target lives") {
+                Some(added) => return added,
+                None => self.step()?,
+            }
+        }
     }
 
     /// The leadership moves by command several times over a slow network.

@@ -25,8 +25,9 @@ use crate::scale::{
     run_cache_nodes, run_forgotten_sublease, run_large, run_life_of_cache_nodes, run_starved_leader,
 };
 use crate::scenarios::{
-    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_flood_of_changes,
-    run_forgotten_vote, run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
+    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change,
+    run_first_use_without_leader, run_flood_of_changes, run_forgotten_vote, run_mute_then_leading,
+    run_pass_on, run_slow_follower, run_slow_newcomer,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -196,6 +197,11 @@ fn scale_of_40_hosts_and_200_cache_nodes() {
 #[ignore = "slow: cargo xtask night"]
 fn scale_of_200_hosts_and_1000_cache_nodes() {
     check_scale(200, 1000);
+}
+
+#[test]
+fn the_first_use_of_a_remote_bucket_outlasts_the_leader() {
+    holds(run_first_use_without_leader, 10);
 }
 
 #[test]
