@@ -35,6 +35,8 @@ const FOURTH: &str = "4af956ea.tar.gz";
 const FIFTH: &str = "fe57ae35.tar.gz";
 /// The archive of the sixth release.
 const SIXTH: &str = "0621be4d.tar.gz";
+/// The archive of the seventh release.
+const SEVENTH: &str = "6b22026a.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -58,13 +60,8 @@ fn unpack(archive: &Path, dir: &Path) {
 #[test]
 #[ignore = "slow: cargo xtask ci"]
 fn data_of_released_versions_opens() {
-    let names = std::fs::read_dir(archives()).unwrap().map(|entry| entry.unwrap().file_name());
-    let names = Vec::from_iter(
-        names.filter_map(|name| name.into_string().ok().filter(|name| name.ends_with(".tar.gz"))),
-    );
-    assert!(names.len() >= 6, "{names:?}");
     // One after the other, because the stored nodes have fixed addresses.
-    names.iter().for_each(|name| opens(name));
+    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {

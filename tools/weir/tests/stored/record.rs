@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use super::answers::Recorded;
 use super::world::{ALONE, NODES, World, configure};
 use super::{fifth, fourth, second, sixth, third};
+use crate::nodes::until;
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -282,8 +283,7 @@ fn record() {
     sixth::store(&world);
     // This takes the backups, which must have the rules of the other steps.
     third::store(&world);
-    // Cached blocks reach their extents after the response, and a node syncs those within half a second.
-    std::thread::sleep(std::time::Duration::from_secs(3));
+    until("the footers have all extents", || third::files::has_all_footers(dir.path()).then_some(()));
     hurry(&world);
     world.stop("KILL");
     assert!(pending(dir.path()), "all changes were in their files already: try again");

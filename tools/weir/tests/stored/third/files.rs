@@ -54,6 +54,19 @@ pub(crate) fn check(dir: &Path, is_tagged: bool, has_extents: bool) {
     check_protected(&Files::of(dir, 1));
 }
 
+/// Whether the latest extent of each mountpath is in a footer, and so outlasts this boot.
+pub(crate) fn has_all_footers(dir: &Path) -> bool {
+    const ENTRY_BYTES: usize = 22;
+    const TRAILER_BYTES: usize = 20;
+    let is_in_footer = |recent: &PathBuf| {
+        let list = fs::read(recent).unwrap();
+        list.last_chunk::<{ ENTRY_BYTES + TRAILER_BYTES }>().is_none_or(|end| {
+            has(&fs::read(recent.with_file_name("extents.0")).unwrap(), &end[..ENTRY_BYTES])
+        })
+    };
+    ENTRIES.into_iter().all(|node| Files::of(dir, node).with("/extents.recent-").all(is_in_footer))
+}
+
 /// Each protected object has its long tags on several targets.
 fn check_protected(files: &Files) {
     assert!(files.with("/#weir-slices/").next().is_some(), "the archive lacks slices");

@@ -54,7 +54,8 @@ fn create(world: &World, node: usize, bucket: &str) {
         node,
         &format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true"),
         &[],
-        br#"{"action":"create-bck"}"#,
+        // With one copy, its uploads outlast a restore.
+        br#"{"action":"create-bck","value":{"ec":{"enabled":false},"mirror":{"enabled":false}}}"#,
     );
 }
 
