@@ -1,10 +1,12 @@
 """The CPU time of read-through caches while a client reads a dataset for several epochs. `python perf/page caches` runs it.
 
 Each cache has the first core. nginx and Traffic Server are tuned, and the others have their defaults. The origin
-and the client share the last core.
+and the client share the last core. The caches take turns, so that a slow minute of the host slows all of them.
 """
 
+import collections
 import contextlib
+import itertools
 import mmap
 import os
 import pathlib
@@ -26,6 +28,9 @@ ROUNDS = scale(3, trial=1)
 # For the epochs from the disk, a cache has this much memory beside that of its processes.
 PAGES_BYTES = 128 * MIB
 
+# The figures of each round, by case.
+Cases = dict[str, list[dict[str, float]]]
+
 
 @dataclass(frozen=True)
 class Dataset:
@@ -40,57 +45,64 @@ class Dataset:
 DATASETS = {
     "110 KB": Dataset("samples", scale(8000, trial=40), 110_000),
     "8 MiB": Dataset("shards", scale(128, trial=2), 8 * MIB),
-    "ranges of 64 KiB": Dataset("tables", scale(8, trial=1), scale(128, trial=8) * MIB, scale(6000, trial=40), 64 << 10),
+    "ranges of 64 KiB": Dataset("tables", scale(9, trial=1), scale(128, trial=8) * MIB, scale(6000, trial=40), 64 << 10),
     "4 KiB": Dataset("labels", scale(10_000, trial=40), 4096),
 }
 
 
-def epoch(cache: Cache, dataset: Dataset, scratch: pathlib.Path, settle: float = 0) -> dict[str, float]:
+def read(cache: Cache, dataset: Dataset, parts: list[list[str]], scratch: pathlib.Path, settle: float = 0) -> dict[str, float]:
     """Microseconds of CPU time for each request, and the bytes from the disk for each byte that was sent."""
     def counters() -> tuple[float, int]:
-        [read] = re.findall(r"^read_bytes: (\d+)", pathlib.Path(f"/proc/{cache.pid}/io").read_text(), re.M)
+        [from_disk] = re.findall(r"^read_bytes: (\d+)", pathlib.Path(f"/proc/{cache.pid}/io").read_text(), re.M)
         # This is Linux's ID of another process's CPU clock.
-        return time.clock_gettime(~cache.pid << 3 | 2), int(read)
+        return time.clock_gettime(~cache.pid << 3 | 2), int(from_disk)
 
-    keys = [f"o{number:08}\n" for number in range(dataset.objects)]
-    (scratch / "keys").write_text("".join(keys if dataset.ranges else random.sample(keys, len(keys))))
-    count, size = dataset.ranges or dataset.objects, dataset.range_bytes or dataset.size
-    mode = ["range", "--range-size", size] if dataset.ranges else ["get", "--order", "sequential"]
-    before = counters()
-    cache.load(dataset.bucket, *mode, "--size", dataset.size, "--names-from", scratch / "keys", "--operations", count, "-c", 32)
+    mode = ["range", "--range-size", dataset.range_bytes] if dataset.ranges else ["get", "--order", "sequential"]
+    before, count = counters(), 0
+    for keys in parts:
+        (scratch / "keys").write_text("".join(keys if dataset.ranges else random.sample(keys, len(keys))))
+        count += (operations := dataset.ranges // ROUNDS or len(keys))
+        cache.load(dataset.bucket, *mode, "--size", dataset.size, "--names-from", scratch / "keys", "--operations", operations, "-c", 32)
     # Downloads go on after their responses.
     time.sleep(settle)
-    cpu, read = (now - then for now, then in zip(counters(), before, strict=True))
+    cpu, from_disk = (now - then for now, then in zip(counters(), before, strict=True))
     os.sync()
-    return {"us": cpu / count * 1e6, "disk": read / (count * size)}
+    return {"us": cpu / count * 1e6, "disk": from_disk / (count * (dataset.range_bytes or dataset.size))}
 
 
 def warm_free_memory() -> None:
     """The host of a virtual machine takes unused memory back, and the first cache to use it again would pay for that."""
-    with mmap.mmap(-1, size := scale(2048, trial=1) * MIB, flags=mmap.MAP_PRIVATE) as memory:
+    with mmap.mmap(-1, size := scale(1024, trial=1) * MIB, flags=mmap.MAP_PRIVATE) as memory:
         memory[:: mmap.PAGESIZE] = bytes(size // mmap.PAGESIZE)
 
 
-def measure(cache: Cache, dataset: Dataset, origin: Origin, scratch: pathlib.Path) -> dict[str, list[dict[str, float]]]:
-    def later_epoch() -> dict[str, float]:
-        origin.reset()
-        return epoch(cache, dataset, scratch) | {"origin": origin.counts()["bytes"] / (dataset.objects * dataset.size)}
+def measure(caches: dict[str, Cache], dataset: Dataset, origin: Origin, scratch: pathlib.Path) -> dict[str, Cases]:
+    keys = [f"o{number:08}\n" for number in range(dataset.objects)]
+    parts = [keys[first::ROUNDS] for first in range(ROUNDS)]
+    results: dict[str, Cases] = {name: collections.defaultdict(list) for name in caches}
 
-    def later_epochs() -> list[dict[str, float]]:
-        epochs = [later_epoch() for _ in range(2 + ROUNDS)][2:]
-        # The last ranges of each connection differ from epoch to epoch, and a cache may read ahead of them.
-        assert median(each["origin"] for each in epochs) <= 0.1, f"{cache.home.name} has not kept the dataset"
-        return epochs
+    def later_epochs(case: str) -> None:
+        for _, (name, cache) in itertools.product(range(2 + ROUNDS), caches.items()):
+            origin.reset()
+            # The same keys get the same ranges as in the first epoch.
+            figures = read(cache, dataset, parts if dataset.ranges else [keys], scratch)
+            results[name][case].append(figures | {"origin": origin.counts()["bytes"] / (dataset.objects * dataset.size)})
+        for name, cases in results.items():
+            del cases[case][:-ROUNDS]
+            # The last ranges of each connection differ from epoch to epoch, and a cache may read ahead of them.
+            assert median(each["origin"] for each in cases[case]) <= 0.1, f"{name} has not kept the dataset"
 
-    warm_free_memory()
-    cases = {"first": [epoch(cache, dataset, scratch, settle=1)]}
-    cases["memory"] = later_epochs()
+    for part, (name, cache) in itertools.product(parts, caches.items()):
+        warm_free_memory()
+        results[name]["first"].append(read(cache, dataset, [part], scratch, settle=0.5))
+    later_epochs("memory")
     if dataset.size > mmap.PAGESIZE:
-        with cache.limited(PAGES_BYTES):
-            # Weir looks at its limit once a second.
-            time.sleep(1.5)
-            cases["disk"] = later_epochs()
-    return cases
+        for cache in caches.values():
+            cache.limit(PAGES_BYTES)
+        # Weir looks at its limit once a second.
+        time.sleep(1.5)
+        later_epochs("disk")
+    return results
 
 
 @pytest.fixture
@@ -105,11 +117,10 @@ def origin() -> Iterator[Origin]:
 
 @pytest.mark.timeout(1500)
 def test_epochs(origin: Origin, tmp_path: pathlib.Path) -> None:
-    results: dict[str, dict[str, object]] = {name: {} for name in DATASETS}
-    buckets = [each.bucket for each in DATASETS.values()]
-    for name in os.environ.get("WEIR_CACHES", ",".join(cache_peers.STARTS)).split(","):
+    results, names = {}, os.environ.get("WEIR_CACHES", ",".join(cache_peers.STARTS)).split(",")
+    for title, dataset in DATASETS.items():
         with contextlib.ExitStack() as running:
-            cache = cache_peers.start(name, running, tmp_path / name.replace(" ", "-"), origin.url, buckets)
-            for title, dataset in DATASETS.items():
-                results[title][name] = measure(cache, dataset, origin, tmp_path)
+            caches = {name: cache_peers.start(name, running, tmp_path / name.replace(" ", "-"), origin.url, [dataset.bucket])
+                      for name in names}
+            results[title] = measure(caches, dataset, origin, tmp_path)
     save_result(results)

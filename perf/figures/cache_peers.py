@@ -8,7 +8,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.node import ORIGIN_KEYS, ROOT, binary, free_port
@@ -61,10 +61,10 @@ AIS_PATH_STYLE = 1 << 14
 class Group:
     """A memory control group of version 1 or 2."""
 
-    def __init__(self, running: contextlib.ExitStack):
+    def __init__(self, running: contextlib.ExitStack, name: str):
         top = pathlib.Path("/sys/fs/cgroup")
         self.is_old = (top / "memory").is_dir()
-        self.path = (top / "memory" if self.is_old else top) / f"weir-caches-{os.getpid()}"
+        self.path = (top / "memory" if self.is_old else top) / f"weir-caches-{os.getpid()}-{name}"
         self.path.mkdir()
         running.callback(self.path.rmdir)
         running.callback(wait_for, lambda: not (self.path / "cgroup.procs").read_text())
@@ -80,14 +80,11 @@ class Group:
         running.callback(os.killpg, process.pid, signal.SIGKILL)
         return process.pid
 
-    @contextlib.contextmanager
-    def limited(self, pages_bytes: int) -> Iterator[None]:
+    def limit(self, pages_bytes: int) -> None:
         """Leaves this many bytes beside the processes' own memory."""
         [own] = re.findall(r"^(?:rss|anon) (\d+)", (self.path / "memory.stat").read_text(), re.M)
         limit = self.path / ("memory.limit_in_bytes" if self.is_old else "memory.max")
         limit.write_text(str(int(own) + pages_bytes))
-        yield
-        limit.write_text("-1" if self.is_old else "max")
 
 
 @dataclass
@@ -101,16 +98,9 @@ class Cache:
     # Restarts a cache that uses no page cache, with this many bytes of memory for objects.
     restart: Callable[[int], None] | None = None
 
-    @contextlib.contextmanager
-    def limited(self, pages_bytes: int) -> Iterator[None]:
+    def limit(self, pages_bytes: int) -> None:
         """Leaves this many bytes of memory for objects."""
-        if self.restart is None:
-            with self.group.limited(pages_bytes):
-                yield
-        else:
-            self.restart(pages_bytes)
-            yield
-            self.restart(TRAFFIC_SERVER_MEMORY_BYTES)
+        (self.restart or self.group.limit)(pages_bytes)
 
     def load(self, bucket: str, *words: object) -> None:
         flags = [flag.format(bucket) for flag in self.flags]
@@ -133,8 +123,8 @@ def weir(cache: Cache, running: contextlib.ExitStack, origin: str, buckets: list
     wait_for(lambda: status(cache.port, "GET", "/v1/health?prr=true") in (200, 401, 403), seconds=30)
     keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{cache.port}"}
     keys["WEIR_ENDPOINT"] = keys["AWS_ENDPOINT_URL"]
-    for words in [["cluster", "wait"], *(["cache", "set", f"s3://{bucket}", "--immutable"] for bucket in buckets)]:
-        subprocess.run([binary(), *words], env=keys, check=True, stdout=subprocess.DEVNULL)
+    for bucket in buckets:
+        subprocess.run([binary(), "cache", "set", f"s3://{bucket}", "--immutable"], env=keys, check=True, stdout=subprocess.DEVNULL)
 
 
 def nginx(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str]) -> None:
@@ -192,7 +182,7 @@ STARTS: dict[str, Callable[[Cache, contextlib.ExitStack, str, list[str]], None]]
 
 def start(name: str, running: contextlib.ExitStack, home: pathlib.Path, origin: str, buckets: list[str]) -> Cache:
     (home / "disk").mkdir(parents=True)
-    running.callback(shutil.rmtree, home / "disk")
-    cache = Cache(home, Group(running), free_port())
+    running.callback(shutil.rmtree, home)
+    cache = Cache(home, Group(running, home.name), free_port())
     STARTS[name](cache, running, origin, buckets)
     return cache
