@@ -293,6 +293,10 @@ impl Owner for RemoteKey<'_> {
     /// The metadata of a version never changes here, and a lost stamp only costs a request.
     async fn amend(&self, _: &Record, _: &Record, _: Option<Moment>) {}
 
+    async fn sleep(&self, time: Duration) {
+        runtime::sleep(time).await;
+    }
+
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         runtime::timeout(time, work).await.inspect_err(|_| origin::with(Origin::note_failure)).ok()
     }

@@ -72,6 +72,9 @@ pub trait Owner {
         true
     }
 
+    /// Waits for this time.
+    async fn sleep(&self, time: Duration);
+
     /// Runs `work` for at most this time.
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T>;
 }
@@ -260,15 +263,14 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
     let is_confirmed = || cache.answers.confirmed.last(name.digest, version::id(Some(copy))) >= need.unasked;
-    let asked =
-        once(cache, name, need.unasked, || is_confirmed().then(|| Ok(Arc::new(copy.clone()))), async {
-            if is_listable {
-                cache.spans.note_check(name, cache.now());
-            }
-            let said = ask(owner, Some(copy)).await;
-            count_check(cache, name, copy, &said);
-            said
-        });
+    let asked = shared(owner, need.unasked, || is_confirmed().then(|| Ok(Arc::new(copy.clone()))), async {
+        if is_listable {
+            cache.spans.note_check(name, cache.now());
+        }
+        let said = ask(owner, Some(copy)).await;
+        count_check(cache, name, copy, &said);
+        said
+    });
     match unless_down(owner, !due.needs_origin(), pin!(asked)).await {
         None => Ok(Checked::Current),
         Some(Ok(there)) if is_same(copy, &there) => Ok(Checked::Current),
@@ -276,6 +278,17 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
         Some(Ok(there)) => owner.remove(copy).await.map(|()| Checked::Outdated(Some(there))),
         Some(Err(error)) => Err(error.into()),
     }
+}
+
+/// Runs a request to the origin [`once`] for all readers of the owner's name.
+fn shared<O: Owner>(
+    owner: &O,
+    earliest: Moment,
+    known: impl Fn() -> Option<Said>,
+    work: impl Future<Output = Said>,
+) -> impl Future<Output = Said> {
+    let (cache, name, _) = owner.place();
+    once((cache, name), earliest, move |time| owner.sleep(time), known, work)
 }
 
 /// Counts a check that has shown the state of the object.
@@ -303,7 +316,7 @@ pub async fn may_follow<O: Owner>(owner: &O, head: Said) -> Result<bool, O::Erro
                 && (may_change(cache, name, Rule::of(name)) || demand.want >= Want::Latest) =>
         {
             refuse_absent(cache, name, demand)?;
-            Ok(once(cache, name, demand.came, || None, ask(owner, None)).await.map(|_| false)?)
+            Ok(shared(owner, demand.came, || None, ask(owner, None)).await.map(|_| false)?)
         }
         Err(error) => Err(error.into()),
     }
@@ -320,12 +333,12 @@ pub async fn metadata<O: Owner>(owner: &O) -> Result<Arc<Record>, O::Error> {
     let said = match remembered(cache, name, demand) {
         Some((said, asked, need)) if asked >= need.unasked => said,
         Some((said, asked, need)) => {
-            let new = once(cache, name, need.unasked, young, ask(owner, None));
+            let new = shared(owner, need.unasked, young, ask(owner, None));
             unless_down(owner, asked >= need.in_outage, pin!(new)).await.unwrap_or(said)
         }
         None => {
             let earliest = earliest_answer(cache, name, demand, rule.need_of_answer(demand, None), 0).unasked;
-            once(cache, name, earliest.max(cache.term_began(name).min(demand.came)), young, ask(owner, None))
+            shared(owner, earliest.max(cache.term_began(name).min(demand.came)), young, ask(owner, None))
                 .await
         }
     }?;

@@ -110,6 +110,10 @@ impl Owner for RemoteKey<'_> {
         !is_rewritten || last_read().is_some_and(|ns| now_ns().saturating_sub(ns) < age / READS_FOR_STAMP_MIN)
     }
 
+    async fn sleep(&self, time: Duration) {
+        self.shard.handle.sleep(time).await;
+    }
+
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         self.shard.handle.timeout(time, work).await.ok()
     }
