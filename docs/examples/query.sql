@@ -1,6 +1,7 @@
 -- A DuckDB query over Parquet in S3. Under `weir run`, a second run reads from the cache:
 --
 --     weir run -- duckdb -c '.read query.sql'
+-- By default the origin confirms each range. For tables that never change, add --immutable s3://BUCKET/TABLE to `weir run`.
 --
 -- For a store other than AWS, set DUCKDB_S3_ENDPOINT as you would without Weir.
 
