@@ -135,6 +135,23 @@ def test_all_answers_equal_those_of_the_origin(site, seed):
     assert {200, 204, 206, 404, 412, 416} <= set(statuses), statuses
 
 
+def test_an_uncached_range_of_a_partial_object_has_the_metadata_of_now(site):
+    (team, direct), body = site, bytes(3 * data.MIB + 1)
+    direct.create_bucket(Bucket="partial")
+    s3, changes = team.s3("root"), {
+        "tags": lambda at: direct.put_object_tagging(**at, Tagging={"TagSet": [{"Key": "x", "Value": "v"}]}),
+        "metadata": lambda at: direct.put_object(**at, Body=body, Metadata={"state": "final"}),
+        "type": lambda at: direct.put_object(**at, Body=body, ContentType="text/csv", CacheControl="max-age=5"),
+    }
+    for name, change in changes.items():
+        for span in "bytes=-3", "bytes=4-9000", f"bytes={data.MIB}-":
+            at = {"Bucket": "partial", "Key": f"{name}/{span}"}
+            direct.put_object(**at, Body=body)
+            s3.get_object(**at, Range="bytes=2-6")["Body"].read()
+            change(at)
+            assert answer(s3, "get_object", **at, Range=span) == answer(direct, "get_object", **at, Range=span)
+
+
 def test_a_copy_has_the_metadata_that_its_source_has_now(site):
     """The ETag stays when the same bytes are written again. Some of the pairs have one owner, and some have two."""
     team, direct = site

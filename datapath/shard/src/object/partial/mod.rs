@@ -41,6 +41,7 @@ use crate::fail::Failure;
 use crate::object::feed::Feed;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
+use crate::object::remote_key::RemoteKey;
 use crate::object::remote_object::Remote;
 use crate::object::{cold, evict, lookup};
 use crate::shard::Shard;
@@ -156,7 +157,12 @@ impl Remote {
         match cold::read_origin(shard, place, &question, wanted, Some((&self.record, cold::strong(etag))))
             .await
         {
-            Ok(stream) if is_same(&stream) => return Ok(stream),
+            Ok(stream) if is_same(&stream) => {
+                // This response revalidates the header, and the same bytes may have new metadata.
+                let said = cold::said(place, Ok(&stream.facts));
+                Box::pin(question.settle(&RemoteKey::new(shard, place), &said)).await;
+                return Ok(stream);
+            }
             Ok(_) | Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {}
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
